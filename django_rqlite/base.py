@@ -6,6 +6,7 @@ import json
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import chain
 from typing import Any
 
@@ -54,7 +55,7 @@ class Cursor(pyrqlite.Cursor):
             super().execute(query)
         else:
             super().execute(_with_question_marks(query, params), params)
-        self._choose_row_factory()
+        self.row_factory = _row_factory(self.description)
         return self
 
     def executemany(  # type: ignore[override]
@@ -79,17 +80,21 @@ class Cursor(pyrqlite.Cursor):
         """Return the remaining rows; an empty list if the statement returns no rows."""
         return [] if self.description is None else super().fetchall()
 
-    def _choose_row_factory(self) -> None:
-        """Convert the values of the rows as Django's SQLite backend does."""
-        found = [_converter(declared) for _, declared, *_ in self.description or ()]
 
-        def convert_row(cursor: object, row: tuple[Any, ...]) -> tuple[Any, ...]:
-            return tuple(
-                value if convert is None or value is None else convert(str(value))
-                for value, convert in zip(row, found, strict=True)
-            )
+@lru_cache(maxsize=256)
+def _row_factory(
+    description: tuple[tuple[Any, ...], ...] | None,
+) -> pyrqlite.RowFactory[Any] | None:
+    """Return what converts the values of rows as Django's SQLite backend does; None if nothing is converted."""
+    found = [_converter(column[1]) for column in description or ()]
 
-        self.row_factory = convert_row if any(found) else None
+    def convert_row(cursor: object, row: tuple[Any, ...]) -> tuple[Any, ...]:
+        return tuple(
+            value if convert is None or value is None else convert(str(value))
+            for value, convert in zip(row, found, strict=True)
+        )
+
+    return convert_row if any(found) else None
 
 
 def _converter(declared: str | None) -> Callable[[str], Any] | None:

@@ -130,7 +130,7 @@ class BaseConnection(Generic[R]):
         self.session  # noqa: B018  (raises on a closed connection)
         if factory is not None:
             return factory(self)
-        cursor = self._cursor_class(self, self.defaults.replace(**options))
+        cursor = self._cursor_class(self, self.defaults.replace(**options) if options else None)
         if row_factory is not None:
             cursor.row_factory = row_factory
         return cursor

@@ -7,6 +7,7 @@ without a step of their own: an interrupt between two steps could hide that a wr
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, cast, overload
 
@@ -146,18 +147,7 @@ class BaseCursor(Generic[R]):
         Return None if the last statement returned no rows.
         """
         if self._description is None and self._columns is not None:
-            self._description = tuple(
-                (
-                    column_name(name, self._detect_types),
-                    declared or None,
-                    None,
-                    None,
-                    None,
-                    None,
-                    None,
-                )
-                for name, declared in self._columns
-            )
+            self._description = _describe(tuple(self._columns), self._detect_types)
         return self._description
 
     @property
@@ -267,6 +257,14 @@ class BaseCursor(Generic[R]):
     def _make_rows(self, rows: list[Any]) -> list[R]:
         factory = self.row_factory
         return rows if factory is None else [factory(self, row) for row in rows]
+
+
+@lru_cache(maxsize=256)  # ORMs ask after each statement
+def _describe(columns: tuple[tuple[str, str], ...], detect_types: int) -> Description:
+    return tuple(
+        (column_name(name, detect_types), declared or None, None, None, None, None, None)
+        for name, declared in columns
+    )
 
 
 def _converted(outcome: Outcome, detect_types: int) -> Sequence[tuple[Any, ...]]:

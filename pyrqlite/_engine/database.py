@@ -11,6 +11,7 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
 from pyrqlite._forks import with_lock
 from pyrqlite._local.file_freshness import FileFreshness
+from pyrqlite._protocol.packed_read import PackedRead
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.lock_queue import LocalQueue
 from pyrqlite._transaction.row_keys import KeyRanges
@@ -19,6 +20,7 @@ from pyrqlite.options import Options
 
 K = TypeVar("K")
 V = TypeVar("V")
+_SCHEMA_SECONDS = 60.0
 
 
 class Cache(Generic[K, V]):
@@ -43,26 +45,30 @@ class Cache(Generic[K, V]):
 class SchemaCache:
     """The schema; None if it is not loaded yet, or if the user may not read it.
 
-    `time` is the clock of the version table when it was loaded.
+    `time` is the clock of the version table when it was loaded; `expires_at` is a time of monotonic().
+    `packed_reads` has the forms of queries by this schema. Its keys are the two texts of a query, its known width,
+    and whether the schema was fresh.
     """
 
     def __init__(self) -> None:
         self.schema: Schema | None = None
         self.time = 0
-        self._loaded_at: float | None = None
+        self.packed_reads: Cache[tuple[str, str, int | None, bool], PackedRead] = Cache(1024)
+        self.expires_at = 0.0
 
-    def is_fresh(self, max_age: float) -> bool:
-        """Return whether it was loaded at most `max_age` seconds ago."""
-        loaded_at = self._loaded_at  # another thread may set it to None
-        return loaded_at is not None and time.monotonic() - loaded_at <= max_age
+    def is_fresh(self) -> bool:
+        """Return whether the schema may be used without loading it again."""
+        return time.monotonic() < self.expires_at
 
     def put(self, schema: Schema | None, time_of_versions: int = 0) -> None:
         """Store a schema that was just loaded."""
-        self.schema, self.time, self._loaded_at = schema, time_of_versions, time.monotonic()
+        self.schema, self.time = schema, time_of_versions
+        self.packed_reads = Cache(1024)
+        self.expires_at = time.monotonic() + _SCHEMA_SECONDS
 
     def expire(self) -> None:
         """Load the schema again before its next use."""
-        self._loaded_at = None
+        self.expires_at = 0.0
 
 
 class Database:

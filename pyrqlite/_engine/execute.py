@@ -8,7 +8,6 @@ from dataclasses import replace
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
 from pyrqlite._engine.commit import commit
 from pyrqlite._engine.foreign_keys import expects_no_actions
-from pyrqlite._engine.local_read import read_local_again
 from pyrqlite._engine.locks import abandon_locks, in_turn, release_locks
 from pyrqlite._engine.prepare import Prepared, prepare
 from pyrqlite._engine.read import read, read_plain
@@ -22,11 +21,10 @@ from pyrqlite._engine.settings import (
 )
 from pyrqlite._engine.transaction import execute_in, execute_many_in
 from pyrqlite._engine.write import write, write_many, write_prepared, write_script
-from pyrqlite._protocol.packed_read import Query
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
-from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._sql.statement import Query, Statement, StatementKind, parse, split
 from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
@@ -41,19 +39,28 @@ def execute(
     session: Session, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement."""
-    statement = parse(sql)
-    if session.database.local is not None:
-        outcome = read_local_again(session, statement, parameters, options)
-        if outcome is not None:
-            return outcome
+    statement, work = parse(sql), session.work
+    if statement.is_stateless and not (
+        session.state.settings or options.queue or work.log or work.is_always_open
+    ):
+        query = statement.bind(statement.placeholders.arrange(parameters))
+        return read(session, query, options)
+    return _execute_with_state(session, statement, parameters, options)
+
+
+def _execute_with_state(
+    session: Session, statement: Statement, parameters: Parameters | None, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a statement that may depend on the transaction, the settings or the counts of its connection."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         return (yield from control(session, statement))
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
         return (yield from answer_setting(session, statement, options))
     refuse(statement)
-    if session.state.settings or kind is not StatementKind.READ:
+    if session.state.settings:
         statement = yield from apply_settings(session, statement)
+    if expects_no_actions(session, statement):
         yield from check_foreign_keys(session, statement)
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
     was_open = session.work.log is not None
@@ -144,7 +151,8 @@ def execute_many(
         raise ProgrammingError("executemany() can only execute DML statements.")
     if session.state.settings:
         statement = yield from apply_settings(session, statement)
-    yield from check_foreign_keys(session, statement)
+    if expects_no_actions(session, statement):
+        yield from check_foreign_keys(session, statement)
     was_open = session.work.log is not None
     log = session.work.open_log()
     if log is not None:

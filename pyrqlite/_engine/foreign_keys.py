@@ -24,7 +24,7 @@ def expects_no_actions(session: Session, statement: Statement) -> bool:
     In `sqlite3` they are off by default, so migrations drop and rebuild tables without a PRAGMA.
     """
     wanted = session.state.foreign_keys
-    if [token.keyword for token in statement.tokens[:2]] == ["DROP", "TABLE"]:
+    if statement.verb == "DROP" and statement.find("TABLE") == 1:
         return session.work.like_sqlite3 if wanted is None else not wanted
     return wanted is False and statement.kind is StatementKind.WRITE
 

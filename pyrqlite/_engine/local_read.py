@@ -13,14 +13,11 @@ from pyrqlite._cluster.send import logger
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_repeatable
 from pyrqlite._local.file_freshness import FileFreshness
 from pyrqlite._local.node_file import Known, NodeFile
-from pyrqlite._protocol.packed_read import Query
-from pyrqlite._sql.parameters import Parameters, bind
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import Query
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.version_names import ANYTHING
 from pyrqlite._transport.io import Flow, Kind, Request, Send, SendAll, SendResult, TransportError
 from pyrqlite.errors import Error, InterfaceError
-from pyrqlite.types import adapt
 
 if TYPE_CHECKING:
     from pyrqlite._engine.read import Snapshot
@@ -32,62 +29,34 @@ _SEARCH_SECONDS = 10.0
 _PATH = Request("GET", "/status?key=store.sqlite3.path", None, Kind.ADMIN, _SECONDS)
 
 
-def read_local_again(
-    session: Session, statement: Statement, parameters: Parameters | None, options: CallOptions
-) -> Outcome | None:
-    """Return the rows of a query that the local file has answered before; None if it has to take the usual way.
-
-    This is for reads outside of transactions. Such a query calls no function, so there is nothing to prepare.
-    """
-    local = session.database.local
-    if local is None or local.file is None or not options.allows_local or options.queue:
-        return None
-    columns = local.file.columns.get(statement.text)
-    if columns is None or statement.locks or not local.knows_clock():
-        return None
-    if session.work.open_log(writes=False) is not None:
-        return None
-    values, templates = bind(statement.placeholders.arrange(parameters), adapt)
-    if templates:
-        return None
-    query = Query(statement, statement, values)
-    found = local.file.read(query, columns, _known(session, local, options))
-    return None if found is None else Outcome(columns, found.rows, len(found.rows))
-
-
-def _known(session: Session, local: FileFreshness, options: CallOptions) -> Known:
-    return Known(local.database, max(session.database.clock.latest, options.at_least or 0))
-
-
 def read_local(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
-) -> Flow[Outcome | None]:
-    """Return the rows of a query from the local file; None if that cannot answer it now.
-
-    In a transaction, which has a `snapshot`, it can only if that has the names of the query.
-    """
-    local = session.database.local
-    names = None if snapshot is None else snapshot.names
-    if (
-        local is None
-        or not options.allows_local
-        or (snapshot is not None and (names is None or ANYTHING in names.reads))
-    ):
-        return None
-    file = local.file or (yield from _find_file(session, local))
+    session: Session,
+    local: FileFreshness,
+    query: Query,
+    options: CallOptions,
+    snapshot: Snapshot | None,
+) -> Outcome | None:
+    """Return the rows of a query from the local file; None if that cannot answer it now."""
+    file = local.file
     columns = None if file is None else file.columns_of(query)
-    if file is None or columns is None:
+    if file is None or columns is None or not local.knows_clock():
         return None
-    if not local.knows_clock():
-        yield from _ask_clock(session, local)
-        if not local.knows_clock():
-            return None
-    found = file.read(query, columns, _known(session, local, options), names)
+    known = Known(local.database, max(session.database.clock.latest, options.at_least or 0))
+    found = file.read(query, columns, known, None if snapshot is None else snapshot.names)
     if found is None:
         return None
     if snapshot is not None:
         snapshot.results, snapshot.times = found.results, found.times
-    return Outcome(found.columns, found.rows, len(found.rows))
+    return Outcome(columns, found.rows, len(found.rows))
+
+
+def refresh_local(session: Session, local: FileFreshness, query: Query) -> Flow[bool]:
+    """Find the file and ask the leader for its clock, if a query needs that. Return whether it did."""
+    file = local.file or (yield from _find_file(session, local))
+    if file is None or file.columns_of(query) is None or local.knows_clock():
+        return False
+    yield from _ask_clock(session, local)
+    return True
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:

@@ -16,7 +16,7 @@ from pyrqlite._determinism.warnings import Cause, write_causes
 from pyrqlite._engine.schema import current_schema, learn_columns
 from pyrqlite._engine.session import CallOptions, Session
 from pyrqlite._protocol.returning import view_returned
-from pyrqlite._sql.parameters import Parameters, apply_templates, bind, checked
+from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.schema import Schema, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transport.io import Flow
@@ -70,12 +70,9 @@ def prepare(
             given = [checked(value, adapt) for value in values]
             made = freeze(completed, given, context(session, schema), statement)
             frozen, values = parse_once(made.text), made.values
-    bound = bind(values, adapt)
-    changed = frozen
-    if bound.templates:
-        changed = parse_once(apply_templates(frozen.text, frozen.placeholders, bound.templates))
+    bound = frozen.bind(values)
     given = bound.values if given is None else given
-    return Prepared(statement, changed, bound.values, schema, completed, given)
+    return Prepared(statement, bound.statement, bound.values, schema, completed, given)
 
 
 def _complete(

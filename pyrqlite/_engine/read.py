@@ -5,26 +5,27 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from time import monotonic
 
+from pyrqlite._engine.database import Database
 from pyrqlite._engine.dry_run import DryRun
-from pyrqlite._engine.local_read import options_after, read_local
-from pyrqlite._engine.schema import MAX_AGE, current_schema
+from pyrqlite._engine.local_read import options_after, read_local, refresh_local
+from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_statements
-from pyrqlite._protocol.columns import ResultColumns, count_columns, known_columns, shows_columns
+from pyrqlite._protocol.columns import count_columns, known_columns, shows_columns
 from pyrqlite._protocol.packed_read import (
     PROBE,
     PROBE_ANSWERS,
     RELOAD_SCHEMA,
     OldSchema,
     PackedRead,
-    Query,
     TooManyTerms,
 )
 from pyrqlite._protocol.packed_values import WrongForm
 from pyrqlite._protocol.request import EXPLAIN, QUERY, Item, item
 from pyrqlite._protocol.response import Answer, Result, decode_rows
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import StatementKind
+from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.version_names import Names
 from pyrqlite._transport.io import Flow, Kind
@@ -78,20 +79,17 @@ def read(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
 ) -> Flow[Outcome]:
     """Return the rows of a SELECT or VALUES, exact."""
-    if session.database.local is None and options.at_least is None:
-        return _read_at_node(session, query, options, snapshot)
-    return _read_not_older(session, query, options, snapshot)
-
-
-def _read_not_older(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
-) -> Flow[Outcome]:
-    """Read from the local file, or from a node that has applied the write of `options.at_least`."""
-    if session.database.local is not None:
-        found = yield from read_local(session, query, options, snapshot)
-        if found is not None:
-            return found
+    local = session.database.local
+    if local is not None:
+        if options.allows_local and (snapshot is None or snapshot.names is not None):
+            found = read_local(session, local, query, options, snapshot)
+            if found is None and (yield from refresh_local(session, local, query)):
+                found = read_local(session, local, query, options, snapshot)
+            if found is not None:
+                return found
         options = options_after(session, options)
+    if options.at_least is None:
+        return (yield from _read_at_node(session, query, options, snapshot))
     return (yield from _ask_not_older(session, query, options, snapshot, _read_at_node))
 
 
@@ -129,27 +127,39 @@ def _read_at_node(
         target += options.read_query
         return send_statements(session, target, items, options.timeout, options.read_kind)
 
-    cache = session.database.schema_cache
-    is_known = cache.is_fresh(MAX_AGE)
+    database = session.database
+    cache = database.schema_cache
+    is_fresh = monotonic() < cache.expires_at
     # A read that any node may answer must work without a leader, which loading the schema needs.
-    if not is_known and options.read_kind is Kind.READ and shows_columns(query.original):
-        is_known = (yield from current_schema(session)) is not None
-    schema = cache.schema if is_known else None
-    columns = known_columns(query.original, schema or _UNKNOWN_SCHEMA)
+    if not is_fresh and options.read_kind is Kind.READ and shows_columns(query.original):
+        is_fresh = (yield from current_schema(session)) is not None
+    text, packed_reads = query.statement.text, cache.packed_reads
+    key = (query.original.text, text, database.widths.get(text), is_fresh)
+    packed = packed_reads.get(key)
+    if packed is None:
+        packed = _packed(database, query, (is_fresh and cache.schema) or _UNKNOWN_SCHEMA)
+        packed_reads.put(key, packed)
     while True:
         try:
-            return (yield from read_rows(session, query, send, snapshot, columns))
+            return (yield from read_rows(session, query, send, snapshot, packed))
         except OldSchema:
             if options.read_kind.led:
                 cache.expire()
-            elif columns is not None:  # this node may count versions in its own way
-                session.database.widths.put(query.statement.text, len(columns.packings))
-            columns = None
+            elif packed.columns is not None:  # this node may count versions in its own way
+                database.widths.put(text, len(packed.columns.packings))
+            packed = _packed(database, query, None)
         except ProgrammingError as error:
             # A node that has just started may not know its tables yet. The level none asks for what the node has.
             if "no such table" not in str(error) or options.level in ("none", "strong"):
                 raise
             options = options.replace(level="strong", freshness=None, freshness_strict=False)
+
+
+def _packed(database: Database, query: Query, schema: Schema | None) -> PackedRead:
+    """Return the form of a query. Without a schema, the server has to tell its columns."""
+    width = database.widths.get(query.statement.text)
+    columns = known_columns(query.original, schema) if schema and width is None else None
+    return PackedRead(query, columns, width or count_columns(query.statement))
 
 
 def last_write(session: Session) -> Flow[int]:
@@ -163,20 +173,15 @@ def read_rows(
     query: Query,
     send: Sender,
     snapshot: Snapshot | None = None,
-    columns: ResultColumns | None = None,
+    read: PackedRead | None = None,
 ) -> Flow[Outcome]:
     """Return the rows of a query that is sent by `send`: exact, if the server's SQLite can pack them."""
     database = session.database
     text = query.statement.text
-    width = database.widths.get(text)
-    if width is not None:
-        columns = None
-    elif columns is None:
-        width = count_columns(query.statement)
-    read = PackedRead(query, columns, width)
+    read = read or _packed(database, query, None)
     packs = database.packs is not False
     for _ in range(5):
-        items = read.items() if packs else [RELOAD_SCHEMA, item(text, query.values)]
+        items = read.items(query.values) if packs else [RELOAD_SCHEMA, item(text, query.values)]
         probes = database.packs is None
         if probes:
             items.append(PROBE)

@@ -14,8 +14,6 @@ from pyrqlite._transaction.versions import CLOCK
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 
-MAX_AGE = 60.0  # seconds
-
 
 def current_schema(session: Session) -> Flow[Schema | None]:
     """Return the schema as it was at most a minute ago; None if the user may not read it.
@@ -23,7 +21,7 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     It is read at the level strong: at any other level, a node that has just started may show an older one.
     """
     cache = session.database.schema_cache
-    if cache.is_fresh(MAX_AGE):
+    if cache.is_fresh():
         return cache.schema
     items: list[Item] = [*SCHEMA_QUERIES, CLOCK]
     try:

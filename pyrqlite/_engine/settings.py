@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 from functools import partial
 
-from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
+from pyrqlite._engine.foreign_keys import refuse_actions
 from pyrqlite._engine.locks import lock_timeout
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import execute_in, own_schema
-from pyrqlite._protocol.packed_read import Query
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like import with_case_sensitive_like
@@ -25,7 +24,7 @@ from pyrqlite._sql.pragma import (
     reads_own_setting,
     requested_setting,
 )
-from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._sql.tokens import significant
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
@@ -99,9 +98,7 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
 
 
 def check_foreign_keys(session: Session, statement: Statement) -> Flow[None]:
-    """Raise NotSupportedError if the program has foreign keys off, and they may change rows."""
-    if not expects_no_actions(session, statement):
-        return
+    """Raise NotSupportedError if foreign keys may change rows. This is for programs that have them off."""
     log = session.work.log
     if statement.verb == "DROP" and (log is None or not (log.writes or log.observations)):
         session.database.expire_schema()  # another client may have added a table

@@ -18,7 +18,7 @@ from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction_write import write_in
-from pyrqlite._protocol.packed_read import Query, columns_query
+from pyrqlite._protocol.packed_read import columns_query
 from pyrqlite._protocol.packed_values import HEX, unpack_columns
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._protocol.response import Result
@@ -26,11 +26,11 @@ from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, sees_writes, shows_schema
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind, cached, parse
+from pyrqlite._sql.statement import Query, Statement, StatementKind, cached, parse
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._transaction.log import Isolation, Log, Observation, Rows, keys_in
-from pyrqlite._transaction.version_names import ONLY_SCHEMA, FindNames, names_of
+from pyrqlite._transaction.version_names import ANYTHING, ONLY_SCHEMA, FindNames, names_of
 from pyrqlite._transport.io import Flow, Kind
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 
@@ -159,7 +159,7 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
     items = [versions.CLOCK, *keys] if is_observed or (keys and log.writes) else ()
     # Who has a lock has to see what its last owner has written.
     allows_local = log.isolation is Isolation.SERIALIZABLE and not log.writes and log.holder is None
-    snapshot = Snapshot(items, names if allows_local else None)
+    snapshot = Snapshot(items, names if allows_local and ANYTHING not in names.reads else None)
     is_changed = log.has_changed(names.reads)
     try:
         if not is_changed:

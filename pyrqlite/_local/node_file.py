@@ -21,17 +21,17 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from time import monotonic
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from pyrqlite._forks import with_lock
 from pyrqlite._protocol.columns import known_columns
-from pyrqlite._protocol.packed_read import Query
 from pyrqlite._protocol.packed_values import EXACT
 from pyrqlite._protocol.request import Item
 from pyrqlite._protocol.response import Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, Names
 from pyrqlite.errors import InterfaceError
@@ -46,14 +46,16 @@ _MOST_PLANS = 2048
 _STEPS = 2000
 
 
-class Known(NamedTuple):
+@dataclass(slots=True)
+class Known:
     """What a cluster's leader has said: the random number of its database, and the latest time that matters."""
 
     database: int
     time: int
 
 
-class FileRows(NamedTuple):
+@dataclass(slots=True)
+class FileRows:
     """The rows of a query and its columns.
 
     For a transaction also the `times` of all names that they depend on, and the `results` that a node would return
@@ -73,6 +75,7 @@ class NodeFile:
 
     def __init__(self, path: str) -> None:
         self.path = path
+        self._paths = os.fsencode(path), os.fsencode(f"{path}-shm")
         self.users = 0
         # How often it was opened or closed, and how many reads it has answered.
         self.generation = self.answers = 0
@@ -205,7 +208,7 @@ class NodeFile:
         return sqlite3.SQLITE_OK
 
     def _files(self) -> tuple[int, ...]:
-        file, index = os.stat(self.path), os.stat(f"{self.path}-shm")
+        file, index = os.stat(self._paths[0]), os.stat(self._paths[1])
         return file.st_dev, file.st_ino, index.st_ino
 
     def close(self) -> None:

@@ -18,14 +18,13 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from itertools import chain
-from typing import NamedTuple
 
 from pyrqlite._protocol.columns import SCHEMA_VERSION, ResultColumns
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.packed_values import EXACT, HEX, WrongForm, unpack_columns, unpack_rows
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._protocol.response import Result, Rows
-from pyrqlite._sql.statement import Statement, cached
+from pyrqlite._sql.statement import Query, Statement, cached
 from pyrqlite.errors import DataError
 from pyrqlite.types import Value
 
@@ -36,15 +35,6 @@ PROBE_ANSWERS = ("[0.30000000000000004,9.0e+999,-9.0e+999]", "[0.300000000000000
 _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has")
 
 
-class Query(NamedTuple):
-    """A read about to be sent: `statement` has its placeholders in the form that `values` need; `original`
-    has them as written, which shows in the names of columns."""
-
-    original: Statement
-    statement: Statement
-    values: Sequence[Value]
-
-
 class OldSchema(Exception):
     """The schema that has told the columns is not the one of the node."""
 
@@ -53,37 +43,32 @@ class TooManyTerms(Exception):
     """A compound query has as many SELECTs as SQLite allows, and the packed form adds one."""
 
 
-class PackedRead(NamedTuple):
-    """A query of `width` columns; if `width` is None, only their names are asked for.
+class PackedRead:
+    """The form in which a query of `width` columns travels; if `width` is None, only their names are asked for.
 
     If `columns` is None, the server tells them, and `packing` is the SQL that packs the values of each.
     """
 
-    query: Query
-    columns: ResultColumns | None
-    width: int | None
-    packing: str = EXACT
+    def __init__(
+        self, query: Query, columns: ResultColumns | None, width: int | None, packing: str = EXACT
+    ) -> None:
+        self.columns, self.width, self.packing = columns, width, packing
+        self.is_by_key = columns is not None and columns.by_key is not None
+        statement = query.statement
+        self._names = names_query(query.original, width) if columns is None else None
+        if columns is None:
+            self._rows = None if width is None else columns_query(statement, (packing,) * width)
+        elif columns.by_key is not None:
+            self._rows = columns.by_key.query(statement.text)
+        else:
+            with_version = columns.schema_version is not None
+            self._rows = columns_query(statement, columns.packings, with_version=with_version)
 
-    @property
-    def is_by_key(self) -> bool:
-        """Whether the query travels in the form `ByKey`."""
-        return self.columns is not None and self.columns.by_key is not None
-
-    def items(self) -> list[Item]:
+    def items(self, values: Sequence[Value]) -> list[Item]:
         """Return the statements to send, in one snapshot."""
-        query = self.query
-        if self.columns is not None:
-            _, packings, version, by_key = self.columns
-            if by_key is not None:
-                text = by_key.query(query.statement.text)
-            else:
-                text = columns_query(query.statement, packings, with_version=version is not None)
-            return [item(text, query.values)]
-        names = names_query(query.original, self.width)
-        items = [RELOAD_SCHEMA, item(names, query.values)]
-        if self.width is not None:
-            text = columns_query(query.statement, (self.packing,) * self.width)
-            items.append(item(text, query.values))
+        items = [] if self._names is None else [RELOAD_SCHEMA, item(self._names, values)]
+        if self._rows is not None:
+            items.append(item(self._rows, values))
         return items
 
     def answer(self, results: Sequence[Result]) -> tuple[list[tuple[str, str]], Rows]:
@@ -132,7 +117,6 @@ class PackedRead(NamedTuple):
         return statement_error(text)
 
 
-@cached
 def names_query(statement: Statement, width: int | None) -> str:
     """Return the query, changed to return no row: it shows names and declared types."""
     if _ends_in_values(statement):

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from pyrqlite._sql.identifiers import ends_operand, fold, words
 from pyrqlite._sql.select import split_commas
-from pyrqlite._sql.statement import closing
+from pyrqlite._sql.statement import STATE_FUNCTIONS, closing
 from pyrqlite._sql.tokens import Kind, Token, significant
 from pyrqlite.types import Value
 
@@ -40,7 +40,7 @@ EXTENSIONS = frozenset({"uuid", "uuid4", "uuid7", "gen_random_uuid"})
 _SOURCES: Mapping[str, Source] = {
     **dict.fromkeys((*CURRENT, *TIME_ARGUMENTS), Source.CLOCK),
     **dict.fromkeys(("random", "randomblob", *EXTENSIONS), Source.RANDOM),
-    **dict.fromkeys(("last_insert_rowid", "changes", "total_changes"), Source.STATE),
+    **dict.fromkeys(STATE_FUNCTIONS, Source.STATE),
 }
 _HINT = re.compile(r"current_|date|time|julianday|unixepoch|random|insert_rowid|changes|uuid", re.I)
 

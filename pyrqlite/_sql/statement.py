@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 from functools import lru_cache, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from pyrqlite._sql.parameters import Placeholders
+from pyrqlite._sql.parameters import Placeholders, apply_templates, bind
 from pyrqlite._sql.tokens import Token, significant
 from pyrqlite.errors import ProgrammingError
+from pyrqlite.types import Value, adapt
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -44,6 +45,8 @@ _KINDS = {
     **dict.fromkeys(("ATTACH", "DETACH"), StatementKind.ATTACHMENT),
 }
 COMPOUND = frozenset({"UNION", "EXCEPT", "INTERSECT"})
+# The results of these functions depend on what a connection has done before.
+STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
 # Longer texts (a VALUES of thousands of rows) are parsed anew: they seldom come back, and would fill the cache.
 _CACHED_LENGTH = 16_384
 
@@ -54,7 +57,8 @@ class Statement:
 
     `tokens` leave out spaces and comments and count their places from the start of `text`; `main` is the
     index of the verb among them (after a WITH clause, if there is one). `locks` says that FOR UPDATE, which
-    SQLite does not know, was at the end.
+    SQLite does not know, was at the end. A query `is_stateless` if it has neither that nor one of the
+    STATE_FUNCTIONS: any connection of the server can run it as it is.
     """
 
     text: str
@@ -65,7 +69,16 @@ class Statement:
     placeholders: Placeholders
     returning: int | None
     locks: bool = False
+    is_stateless: bool = False
     memo: dict[Any, Any] = field(default_factory=dict, repr=False)
+
+    def bind(self, values: Sequence[object]) -> Query:
+        """Return the statement with these values, which are in the order of their numbers."""
+        bound, templates = bind(values, adapt)
+        if not templates:
+            return Query(self, self, bound)
+        text = apply_templates(self.text, self.placeholders, templates)
+        return Query(self, parse_once(text), bound)
 
     def top_level(self, start: int | None = None) -> Iterator[tuple[int, Token]]:
         """Yield the tokens outside all parentheses, with their indexes, from `start` (default: after the verb)."""
@@ -84,6 +97,19 @@ class Statement:
         return self.kind is StatementKind.READ and (
             self.verb == "VALUES" or self.find(*COMPOUND) is not None
         )
+
+
+@dataclass(slots=True)
+class Query:
+    """A statement with its values.
+
+    `statement` has its placeholders in the form that `values` need. `original` has them as they were written, which
+    shows in the names of columns.
+    """
+
+    original: Statement
+    statement: Statement
+    values: Sequence[Value]
 
 
 def cached(
@@ -189,7 +215,13 @@ def parse_once(sql: str) -> Statement:
             if token.keyword == "RETURNING":
                 returning = index
                 break
-    return Statement(text, tokens, main, verb, kind, Placeholders(tokens), returning, locks)
+    is_stateless = (
+        kind is StatementKind.READ
+        and not locks
+        and STATE_FUNCTIONS.isdisjoint(token.name.lower() for token in tokens)
+    )
+    placeholders = Placeholders(tokens)
+    return Statement(text, tokens, main, verb, kind, placeholders, returning, locks, is_stateless)
 
 
 _parse_cached = lru_cache(maxsize=1024)(parse_once)

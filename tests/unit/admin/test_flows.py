@@ -334,7 +334,7 @@ class TestLoad:
 
     def test_schema_is_asked_for_again(self, tmp_path: Path) -> None:
         made = session()
-        assert made.database.schema_cache.is_fresh(100)
+        assert made.database.schema_cache.is_fresh()
         nodes = Nodes(SAID_NOTHING, SAID_NOTHING, UNREADABLE)
         with open_source(io.BytesIO(SCRIPT)) as source:
             nodes.play(backups.load(made, FileUpload(source, None), None))

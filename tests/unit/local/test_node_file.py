@@ -14,10 +14,9 @@ import pytest
 from pyrqlite import InterfaceError
 from pyrqlite._local import node_file
 from pyrqlite._local.node_file import FileRows, Known, NodeFile
-from pyrqlite._protocol.packed_read import Query
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
-from pyrqlite._sql.statement import parse
+from pyrqlite._sql.statement import Query, parse
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.driver_tables import VERSIONS, create
 from pyrqlite._transaction.version_names import UNKNOWN, names_of
