@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from time import monotonic
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -42,7 +43,7 @@ class Watch:
         self, session: Session, options: CallOptions, notify: Callable[[], object]
     ) -> None:
         # It reads outside of the connection's transaction, at the leader or as late as the local file.
-        self.session = session._replace(work=Work(True, Isolation.SERIALIZABLE))
+        self.session = replace(session, work=Work(True, Isolation.SERIALIZABLE))
         self.names: frozenset[str] = frozenset()
         self._options = options.replace(level=None, freshness=None, freshness_strict=False)
         self.notify = notify

@@ -43,9 +43,9 @@ class Cluster:
         self.search: SingleFlight[Probe] = SingleFlight(_SEARCH_SECONDS)
         self.watch: SingleFlight[Probe] = SingleFlight(_SEARCH_SECONDS)
         self.update: SingleFlight[None] = SingleFlight(_SEARCH_SECONDS)
-        self._next_update = float("inf")
+        self.next_update = float("inf")
         if self.discovery or self._compares:
-            self._next_update = time.monotonic() + _FIRST_UPDATE_SECONDS
+            self.next_update = time.monotonic() + _FIRST_UPDATE_SECONDS
         self.max_redirects = (
             None if options.max_redirects == UNLIMITED_REDIRECTS else options.max_redirects
         )
@@ -67,15 +67,15 @@ class Cluster:
     def is_update_due(self, kind: Kind) -> bool:
         """Return whether the caller has to update the list of nodes now. Only one thread at a time gets True."""
         now = time.monotonic()
-        if now < self._next_update or not (self.discovery or not kind.led):
+        if now < self.next_update or not (self.discovery or not kind.led):
             return False
-        self._next_update = now + _UPDATE_SECONDS
+        self.next_update = now + _UPDATE_SECONDS
         return True
 
     def update_soon(self) -> None:
         """Have one of the next requests update the list of nodes, since one of them has failed."""
-        if self._next_update != float("inf"):
-            self._next_update = min(self._next_update, time.monotonic() + _FIRST_UPDATE_SECONDS)
+        if self.next_update != float("inf"):
+            self.next_update = min(self.next_update, time.monotonic() + _FIRST_UPDATE_SECONDS)
 
     def node_at(self, url: str) -> Node | None:
         """Return the node at a URL that another node names; None if the user's `translate_address` leaves it out.
@@ -92,17 +92,12 @@ class Cluster:
             raise ValueError(f"{node} is not https, as the nodes are that you named")
         return node
 
-    @property
+    @cached_property
     def transport(self) -> Transport:
         """The blocking transport, opened when it is first used. Event loops have their own."""
-        if self._transport is None:
-            with self._lock:
-                self._transport = self._transport or _transport(self._options)
-        return self._transport
-
-    @transport.setter
-    def transport(self, transport: Transport) -> None:
-        self._transport = transport
+        with self._lock:  # several threads may be the first
+            self._transport = self._transport or _transport(self._options)
+            return self._transport
 
     def close(self) -> None:
         """Close the blocking transport."""

@@ -61,7 +61,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
     """
     nodes = cluster.nodes
     kind = request.kind
-    if cluster.is_update_due(kind):
+    if time.monotonic() >= cluster.next_update and cluster.is_update_due(kind):
         yield from update_nodes(cluster)
     failover: _Failover | None = None
     if kind.led and (nodes.proxy is not None or nodes.lost_at is not None):

@@ -126,7 +126,8 @@ def prepare_insert(
     prepared = yield from prepare(session, insert.statement, keyed, options, schema)
     [number] = insert.numbers
     statement = with_key(prepared.statement, number, next_key(insert.table))
-    return prepared._replace(statement=statement)
+    prepared.statement = statement
+    return prepared
 
 
 @cached

@@ -7,7 +7,6 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import NamedTuple
 
 from pyrqlite._determinism.calls import Calls, calls_in
 from pyrqlite._determinism.defaults import complete
@@ -24,7 +23,8 @@ from pyrqlite.errors import DeterminismWarning, warn
 from pyrqlite.types import Value, adapt
 
 
-class Prepared(NamedTuple):
+@dataclass(slots=True)
+class Prepared:
     """A statement as it is sent, with its values, and the schema that it was prepared for.
 
     `completed` and `given` are the statement and its values before clocks were frozen. The text is the same every

@@ -96,7 +96,8 @@ def call_options(options: Options) -> CallOptions:
     )
 
 
-class Outcome(NamedTuple):
+@dataclass(slots=True)
+class Outcome:
     """The result of a statement: `columns` are names and declared types, None if it returns no rows.
 
     `rowcount` is -1 if no rows are counted; `lastrowid` is None if the statement made none.
@@ -193,7 +194,8 @@ class Work:
         self.log = None
 
 
-class Session(NamedTuple):
+@dataclass(slots=True)
+class Session:
     """What a connection works with: the shared database, its options, and its own state."""
 
     database: Database

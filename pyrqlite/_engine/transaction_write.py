@@ -22,7 +22,7 @@ from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, cached
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.local_copy import OWN_TABLES, LocalCopy
 from pyrqlite._transaction.log import Log, Rows, Write
@@ -135,6 +135,7 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
     return outcome
 
 
+@cached
 def _resolution(statement: Statement) -> str:
     """Return the word after INSERT OR, or UPDATE OR; empty if there is none."""
     words = [token.keyword for token in statement.tokens[statement.main : statement.main + 3]]
@@ -191,13 +192,14 @@ def _predict_write(
         count = result.values[0][0]
         time = session.database.clock.read(answer.results[0])
         log.observe(write.observation(time, [prediction.query], _answer_of, [result]))
-    log.add(replace(write, items=[_without_returning(prepared)], effect=prediction.effect))
+    write.items, write.effect = [_without_returning(prepared)], prediction.effect
+    log.add(write)
     keys = prediction.effect.keys if prediction.effect is not None else ()
     outcome = Outcome(rowcount=count, lastrowid=keys[-1] if keys else None)
     if prediction.returned is not None:
         packed = pack_returning(statement, schema)
         assert packed is not None
-        outcome = outcome._replace(columns=list(packed.columns), rows=prediction.returned)
+        outcome.columns, outcome.rows = list(packed.columns), prediction.returned
     session.state.note(outcome)
     return outcome
 
@@ -232,7 +234,7 @@ def _run_write(
     packed = None
     if statement.returning is not None:
         text, packed = yield from returning_text(session, prepared, options)
-    write = replace(write, items=[item(text, prepared.values)])
+    write.items = [item(text, prepared.values)]
 
     insert = parse_insert(statement)
     is_copy = insert is not None and bool(insert.cores)
@@ -246,10 +248,10 @@ def _run_write(
             outcome = counts(statement, result, makes_rowid(statement, schema))
             is_copied = is_copy and outcome.rowcount > 1
         # If SQLite makes the key at the commit, it may be another one than in the dry run.
-        return outcome if has_primary_key and not is_copied else outcome._replace(lastrowid=None)
+        return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
     try:
-        outcome, write = yield from _run(session, log, write, read_result, keyed)
+        outcome = yield from _run(session, log, write, read_result, keyed)
     except IntegrityError:
         if _resolution(statement) == "ROLLBACK":
             rollback(session)
@@ -258,7 +260,8 @@ def _run_write(
     keys: Sequence[int] = () if outcome.lastrowid is None else (outcome.lastrowid,)
     if keyed.keys is not None:
         keys = keyed.keys
-    log.add(replace(write, effect=effect_of(statement, schema, keys)))
+    write.effect = effect_of(statement, schema, keys)
+    log.add(write)
     return outcome
 
 
@@ -268,13 +271,13 @@ def _run(
     write: Write,
     read_results: Callable[[Sequence[Result]], Outcome],
     keyed: KeyedRows,
-) -> Flow[tuple[Outcome, Write]]:
-    """Run a write after the earlier ones, and return its outcome, and the write with its result.
+) -> Flow[Outcome]:
+    """Run a write after the earlier ones, note its result in it, and return its outcome.
 
     In a pipeline it is not run. After DDL the same request also asks for the new schema.
     """
     if not write.is_observed:
-        return Outcome(), write
+        return Outcome()
     after, count = log.items, len(write.items)
     asked = SCHEMA_QUERIES if write.changes_schema else ()
     found = yield from run_after_writes(session, log, [*write.items, *asked])
@@ -292,8 +295,9 @@ def _run(
         log.observe(observation)
     session.state.note(outcome)
     previous = log.schema or session.database.schema_cache.schema
-    schema = schema_from_results(others, previous) if others else None
-    return outcome, replace(write, result=observation, schema_after=schema)
+    write.schema_after = schema_from_results(others, previous) if others else None
+    write.result = observation
+    return outcome
 
 
 def _rows_of(
@@ -332,9 +336,9 @@ def _write_many(
     is_clear = is_observed and write.has_known_tables and not session.work.has_conflicted
     if is_clear and keys is not None and schema is not None:
         sent = prepared.statement.placeholders.arrange_all(prepared.rows)
-        effect = predict_many(prepared.statement, sent, schema, log.own, keys)
-        if effect is not None:
-            log.add(replace(write, effect=effect))
+        write.effect = predict_many(prepared.statement, sent, schema, log.own, keys)
+        if write.effect is not None:
+            log.add(write)
             outcome = Outcome(rowcount=len(rows))
             session.state.note(outcome)
             return outcome
@@ -342,6 +346,7 @@ def _write_many(
     def count(results: Sequence[Result]) -> Outcome:
         return Outcome(rowcount=sum(result.check().rows_affected for result in results))
 
-    outcome, write = yield from _run(session, log, write, count, keyed)
-    log.add(replace(write, effect=effect_of(statement, schema, keys)))
+    outcome = yield from _run(session, log, write, count, keyed)
+    write.effect = effect_of(statement, schema, keys)
+    log.add(write)
     return outcome

@@ -56,7 +56,7 @@ class FileFreshness:
 
     def knows_clock(self) -> bool:
         """Return whether the leader has been asked for its clock lately enough."""
-        return monotonic() < self._valid_until and self.is_same
+        return monotonic() < self._valid_until and self._asked_in == self.state
 
     @property
     def is_same(self) -> bool:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import Any
 
 from pyrqlite._protocol import json_codec
 from pyrqlite._protocol.errors import statement_error
@@ -13,7 +14,8 @@ from pyrqlite.types import Value
 Rows = list[tuple[Any, ...]]
 
 
-class Result(NamedTuple):
+@dataclass(slots=True)
+class Result:
     """The server's result of one statement.
 
     `columns` is None if the statement returns no rows. `types` are the declared types in lower case; for columns
@@ -34,7 +36,8 @@ class Result(NamedTuple):
         return self
 
 
-class Answer(NamedTuple):
+@dataclass(slots=True)
+class Answer:
     """The answer to a request. `error` says that the whole call failed: the server reports that with status 200."""
 
     results: list[Result]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from pyrqlite._sql.tokens import Kind, Token
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
@@ -129,7 +129,8 @@ def _wrong_count(wanted: int, supplied: int) -> ProgrammingError:
     )
 
 
-class Bound(NamedTuple):
+@dataclass(slots=True)
+class Bound:
     """The values of one statement, adapted and checked, and how their placeholders have to be written.
 
     `templates` maps the number of a placeholder to the SQL that must replace it, for values that

@@ -74,11 +74,11 @@ class Statement:
 
     def bind(self, values: Sequence[object]) -> Query:
         """Return the statement with these values, which are in the order of their numbers."""
-        bound, templates = bind(values, adapt)
-        if not templates:
-            return Query(self, self, bound)
-        text = apply_templates(self.text, self.placeholders, templates)
-        return Query(self, parse_once(text), bound)
+        bound = bind(values, adapt)
+        if not bound.templates:
+            return Query(self, self, bound.values)
+        text = apply_templates(self.text, self.placeholders, bound.templates)
+        return Query(self, parse_once(text), bound.values)
 
     def top_level(self, start: int | None = None) -> Iterator[tuple[int, Token]]:
         """Yield the tokens outside all parentheses, with their indexes, from `start` (default: after the verb)."""

@@ -58,7 +58,7 @@ class Isolation(enum.Enum):
 Rows = Sequence[tuple[Any, ...]]
 
 
-@dataclass
+@dataclass(slots=True)
 class Observation:
     """The result of one statement: its `rows`, or counts or an error in the form of rows.
 
@@ -128,7 +128,7 @@ def keys_in(result: Result) -> list[Any]:
     return [row[0] for row in result.check().values]
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Write:
     """A write, for one row or many: the statements to send, the names that they read and write, and their effect.
 

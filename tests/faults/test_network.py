@@ -151,7 +151,7 @@ class TestAddressesOfNoUse:
         leader = hidden.leader()
         with closing(connecting([leader.http_address])()) as connection:
             known = connection.session.cluster
-            known._next_update = 0.0
+            known.next_update = 0.0
             assert connection.execute("SELECT 1").fetchone() == (1,)
             assert [node.netloc for node in known.nodes.known] == [leader.http_address]
             assert connection.execute("SELECT 1", level="none").fetchone() == (1,)

@@ -180,7 +180,7 @@ class TestListsOfNodes:
     def looked(self, connect: Connect, leader: Liar) -> Cluster:
         connection = connect(f"http://{leader.address}", connect_timeout=0.2)
         shared = connection.session.cluster
-        shared._next_update = 0.0
+        shared.next_update = 0.0
         write(connection)
         write(connection)
         assert len([path for path, _ in leader.asked if path.startswith("/nodes")]) == 1

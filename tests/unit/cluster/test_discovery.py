@@ -243,17 +243,17 @@ class TestWhen:
 
     def test_one_of_all_threads(self) -> None:
         known = made()
-        known._next_update = 0.0
+        known.next_update = 0.0
         assert [known.is_update_due(Kind.WRITE) for _ in range(3)] == [True, False, False]
 
     def test_never_without_a_use(self) -> None:
         known = made("a", discovery=False)
         known.update_soon()
-        assert known._next_update == float("inf")
+        assert known.next_update == float("inf")
 
     def test_only_for_reads_without_discovery(self) -> None:
         known = made(discovery=False)
-        known._next_update = 0.0
+        known.next_update = 0.0
         assert not known.is_update_due(Kind.WRITE)
         assert known.is_update_due(Kind.ANY_NODE)
 
