@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
+from pyrqlite._sql import select
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.functions import Call, Source, find_calls, may_have_calls
 from pyrqlite._sql.identifiers import ends_operand
-from pyrqlite._sql.select import AFTER_LIST, cores, is_distinct_from, split_commas
 from pyrqlite._sql.statement import Statement, StatementKind, at_depth_zero, cached, closing
 from pyrqlite._sql.tokens import Kind, Token
 
@@ -74,6 +75,7 @@ class _Places:
 
     def __init__(self, statement: Statement) -> None:
         self.tokens = statement.tokens
+        self._keyword = partial(select.keyword_at, self.tokens)
         self.repeated = bytearray(len(self.tokens))
         self.names = bytearray(len(self.tokens))
         self.items: list[tuple[int, int]] = []
@@ -102,7 +104,7 @@ class _Places:
                 self._expressions(insert.source, insert.source_end, repeated=False)
             self._expressions(insert.source_end, stop, repeated=not insert.at_most_one_row)
         if statement.returning is not None:
-            self.items += split_commas(self.tokens, statement.returning + 1, stop)
+            self.items += select.split_commas(self.tokens, statement.returning + 1, stop)
 
     def _with_clause(self, start: int, stop: int) -> None:
         """Bodies of table expressions may be evaluated any number of times."""
@@ -119,18 +121,11 @@ class _Places:
 
     def _query(self, start: int, stop: int, repeated: bool, named: bool = True) -> None:
         """A complete query, perhaps with a WITH clause. `named` says whether the names of its columns matter."""
-        if self._keyword(start) == "WITH":
-            verbs = (
-                index
-                for index, token in at_depth_zero(self.tokens, start + 1)
-                if token.keyword in ("SELECT", "VALUES")
-            )
-            verb = next(verbs, stop)
-            self._with_clause(start + 1, verb)
-            start = verb
-        for core in cores(self.tokens, start, stop):
+        verb = min(select.query_verb(self.tokens, start), stop)
+        self._with_clause(start + 1, verb)
+        for core in select.cores(self.tokens, verb, stop):
             if core.items is not None and named:
-                self.items += split_commas(self.tokens, *core.items)
+                self.items += select.split_commas(self.tokens, *core.items)
             self._expressions(core.start, core.stop, repeated or core.source is not None)
 
     def _expressions(self, start: int, stop: int, repeated: bool) -> None:
@@ -139,9 +134,9 @@ class _Places:
         index = start
         while index < stop:
             keyword = self._keyword(index)
-            if keyword == "FROM" and not is_distinct_from(self.tokens, index):
+            if keyword == "FROM" and not select.is_distinct_from(self.tokens, index):
                 in_source = True
-            elif keyword in AFTER_LIST:
+            elif keyword in select.AFTER_LIST:
                 in_source = False
             self.repeated[index] = repeated
             is_table = in_source and (
@@ -165,9 +160,6 @@ class _Places:
     def _mark_names(self, start: int, stop: int) -> None:
         for index in range(start, stop):
             self.names[index] = True
-
-    def _keyword(self, index: int) -> str:
-        return self.tokens[index].keyword if 0 <= index < len(self.tokens) else ""
 
 
 def _labels(

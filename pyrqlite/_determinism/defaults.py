@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from pyrqlite._sql.dml import Insert, assignments, parse_insert, target
 from pyrqlite._sql.functions import Source
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Column, Schema, Table
+from pyrqlite._sql.schema import Column, Schema, Table, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.tokens import Kind, Token, quote_name, significant
 from pyrqlite.errors import NotSupportedError
 
@@ -21,17 +21,17 @@ def complete(statement: Statement, schema: Schema) -> Statement:
 
     Raises NotSupportedError if a random DEFAULT is needed for an unknown number of rows.
     """
-    if statement.kind is not StatementKind.WRITE or statement.verb == "DELETE":
+    table = written_table(statement, schema)
+    if table is None or statement.verb == "DELETE":
         return statement
     find_edits = _edits_of_update if statement.verb == "UPDATE" else _edits_of_insert
-    edits = find_edits(statement, schema)
+    edits = find_edits(statement, table)
     return parse(splice(statement.text, edits)) if edits else statement
 
 
-def _edits_of_insert(statement: Statement, schema: Schema) -> list[Edit]:
+def _edits_of_insert(statement: Statement, table: Table) -> list[Edit]:
     insert = parse_insert(statement)
-    table = schema.table(insert.table) if insert is not None else None
-    if insert is None or table is None or insert.schema not in ("", "main"):
+    if insert is None or insert.schema not in ("", "main"):
         return []
     edits = _replace_nulls(statement, insert, table)
     added = omitted_defaults(insert, table)
@@ -127,11 +127,9 @@ def _replace_nulls(statement: Statement, insert: Insert, table: Table) -> list[E
     return edits
 
 
-def _edits_of_update(statement: Statement, schema: Schema) -> list[Edit]:
-    name, resolution = target(statement)
-    table = schema.table(name)
-    columns = table.columns if table is not None else ()
-    replaced = {fold(c.name): c for c in columns if table and replaces_null(table, c, resolution)}
+def _edits_of_update(statement: Statement, table: Table) -> list[Edit]:
+    _, name, resolution, _ = target(statement)
+    replaced = {fold(c.name): c for c in table.columns if replaces_null(table, c, resolution)}
     edits = []
     for names, start, stop in assignments(statement) if replaced else ():
         value = statement.tokens[start:stop]

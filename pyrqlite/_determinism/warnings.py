@@ -84,7 +84,7 @@ class _Finder:
         self.tokens = statement.tokens
         self.schema = schema
         self.insert = parse_insert(statement)
-        self.name = target(statement).table if self.insert is None else self.insert.table
+        self.name = target(statement).table
         self.table = schema.table(self.name)
 
     def causes(self) -> Iterator[Cause]:

@@ -10,11 +10,11 @@ from pyrqlite._protocol import packed_values
 from pyrqlite._protocol.bulk_insert import is_deterministic
 from pyrqlite._protocol.columns import split_alias
 from pyrqlite._protocol.response import Rows
-from pyrqlite._sql.dml import parse_insert
+from pyrqlite._sql.dml import parse_insert, target
 from pyrqlite._sql.identifiers import fold, is_name
-from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema
+from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
-from pyrqlite._sql.statement import Statement, cached
+from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.tokens import Kind, Token, quote_name
 
 _MOST_COLUMNS = 99  # SQLite's functions take 100 arguments, and the rowid is one of them
@@ -51,7 +51,7 @@ def pack_returning(statement: Statement, schema: Schema) -> PackedReturning | No
 def _pack_returning(statement: Statement, schema: Schema) -> PackedReturning | None:
     assert statement.returning is not None
     view = view_returned(statement, schema)
-    table = schema.table(written_name(statement)) if view is None else schema.derived.get(view)
+    table = written_table(statement, schema) if view is None else schema.derived.get(view)
     if table is None or table.kind not in ("table", "view"):
         return None
     cells = _cells(statement, statement.returning + 1, table)
@@ -69,7 +69,7 @@ def _pack_returning(statement: Statement, schema: Schema) -> PackedReturning | N
 
 def view_returned(statement: Statement, schema: Schema) -> View | None:
     """Return the view that a statement with RETURNING writes to, by its triggers."""
-    return schema.view(written_name(statement)) if statement.returning is not None else None
+    return schema.view(target(statement).table) if statement.returning is not None else None
 
 
 def _qualify(table: Table, column: str) -> str:
@@ -77,37 +77,20 @@ def _qualify(table: Table, column: str) -> str:
     return f"{quote_name(table.name)}.{quote_name(column)}"
 
 
-@cached
-def written_name(statement: Statement) -> str:
-    """Return the name of the table or view that a write names, or an empty text."""
-    tokens = statement.tokens
-    index = statement.main + 1
-    if index + 1 < len(tokens) and tokens[index].keyword == "OR":
-        index += 2
-    if index < len(tokens) and tokens[index].keyword in ("INTO", "FROM"):
-        index += 1
-    if index + 2 < len(tokens) and tokens[index + 1].text == ".":
-        index += 2
-    return tokens[index].name if index < len(tokens) and is_name(tokens[index]) else ""
-
-
 def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the last rowid that the server reports after this statement is its own."""
     insert = parse_insert(statement)
-    if insert is None:
+    if insert is None or insert.updates:
         return False
-    if schema is None:
-        return not insert.updates
-    table = schema.table(insert.table)
+    table = written_table(statement, schema)
     if table is None:
-        return schema.view(insert.table) is None and not insert.updates
-    return not table.without_rowid and not insert.updates
+        return schema is None or schema.view(insert.table) is None
+    return not table.without_rowid
 
 
 def makes_key(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. Others may change with VACUUM."""
-    insert = parse_insert(statement)
-    table = schema.table(insert.table) if schema is not None and insert is not None else None
+    table = written_table(statement, schema) if parse_insert(statement) else None
     return table is not None and table.rowid_column is not None
 
 

@@ -3,13 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.select import Core, cores, is_distinct_from, split_commas
-from pyrqlite._sql.statement import Statement, at_depth_zero, cached, closing
+from pyrqlite._sql.select import Core, cores, is_distinct_from, keyword_at, query_verb, split_commas
+from pyrqlite._sql.statement import Statement, StatementKind, at_depth_zero, cached, closing
 from pyrqlite._sql.tokens import Token
+
+
+class Target(NamedTuple):
+    """What a write names: the folded names of a schema, if any, and of a table or view.
+
+    `resolution` is the word after OR (REPLACE for REPLACE INTO), or empty. `end` is the index after the names.
+    """
+
+    schema: str = ""
+    table: str = ""
+    resolution: str = ""
+    end: int = 0
+
+
+@cached
+def target(statement: Statement) -> Target:
+    """Return what an INSERT, UPDATE or DELETE writes; empty names for other statements."""
+    tokens, index = statement.tokens, statement.main + 1
+    resolution = "REPLACE" if statement.verb == "REPLACE" else ""
+    if keyword_at(tokens, index) == "OR":
+        resolution = keyword_at(tokens, index + 1)
+        index += 2
+    if statement.verb != "UPDATE":
+        if keyword_at(tokens, index) != ("FROM" if statement.verb == "DELETE" else "INTO"):
+            return Target()
+        index += 1
+    if statement.kind is not StatementKind.WRITE or index >= len(tokens):
+        return Target()
+    if index + 2 < len(tokens) and tokens[index + 1].text == ".":
+        return Target(fold(tokens[index].name), fold(tokens[index + 2].name), resolution, index + 3)
+    return Target("", fold(tokens[index].name), resolution, index + 1)
 
 
 @dataclass(frozen=True)
@@ -48,22 +79,10 @@ class Insert:
 def parse_insert(statement: Statement) -> Insert | None:
     """Return the parts of an INSERT; None for another statement, or if SQLite would not accept it."""
     tokens = statement.tokens
-    if statement.verb not in ("INSERT", "REPLACE"):
+    schema, table, resolution, index = target(statement)
+    if statement.verb not in ("INSERT", "REPLACE") or not index:
         return None
-    index = statement.main + 1
-    resolution = "REPLACE" if statement.verb == "REPLACE" else ""
-    if _keyword(tokens, index) == "OR":
-        resolution = _keyword(tokens, index + 1)
-        index += 2
-    if _keyword(tokens, index) != "INTO" or index + 1 >= len(tokens):
-        return None
-    index += 1
-    schema, table = "", fold(tokens[index].name)
-    index += 1
-    if index + 1 < len(tokens) and tokens[index].text == ".":
-        schema, table = table, fold(tokens[index + 1].name)
-        index += 2
-    if _keyword(tokens, index) == "AS":
+    if keyword_at(tokens, index) == "AS":
         index += 2
     columns, columns_end = None, index
     if index < len(tokens) and tokens[index].text == "(":
@@ -72,30 +91,17 @@ def parse_insert(statement: Statement) -> Insert | None:
             fold(token.name) for token in tokens[index + 1 : columns_end] if token.text != ","
         )
         index = columns_end + 1
-    return _with_source(
-        statement,
-        Insert(resolution, schema, table, columns, columns_end, index, 0, (), (), False, False),
-    )
-
-
-def _with_source(statement: Statement, head: Insert) -> Insert | None:
-    tokens = statement.tokens
-    if _keyword(tokens, head.source) == "WITH":
-        verb = statement.find("SELECT", "VALUES", start=head.source)
-        if verb is None:
-            return None
-        head = replace(head, source=verb)
-    end, upsert, updates = _tail(tokens, head.source)
-    head = replace(head, source_end=end, upsert=upsert, updates=updates)
-    verb_word = _keyword(tokens, head.source)
-    if verb_word == "DEFAULT":
-        return head if head.columns is None else None
-    if verb_word not in ("SELECT", "VALUES"):
+    source = query_verb(tokens, index)
+    verb = keyword_at(tokens, source)
+    if verb not in ("SELECT", "VALUES") and (verb != "DEFAULT" or columns is not None):
         return None
-    found = cores(tokens, head.source, end)
-    rows = found[0].rows
-    plain = verb_word == "VALUES" and len(found) == 1 and rows and rows[-1][1] + 1 == end
-    return replace(head, rows=rows) if plain else replace(head, cores=tuple(found))
+    end, upsert, updates = _tail(tokens, source)
+    found = () if verb == "DEFAULT" else tuple(cores(tokens, source, end))
+    is_plain = len(found) == 1 and found[0].rows and found[0].rows[-1][1] + 1 == end
+    rows, query = (found[0].rows, ()) if is_plain else ((), found)
+    return Insert(
+        resolution, schema, table, columns, columns_end, source, end, rows, query, upsert, updates
+    )
 
 
 def _tail(tokens: Sequence[Token], source: int) -> tuple[int, bool, bool]:
@@ -114,23 +120,12 @@ def _tail(tokens: Sequence[Token], source: int) -> tuple[int, bool, bool]:
 
 def _is_upsert(tokens: Sequence[Token], index: int) -> bool:
     follower = tokens[index + 2] if index + 2 < len(tokens) else None
-    return _keyword(tokens, index + 1) == "CONFLICT" and (
+    return keyword_at(tokens, index + 1) == "CONFLICT" and (
         follower is not None and (follower.text == "(" or follower.keyword == "DO")
     )
 
 
-def _keyword(tokens: Sequence[Token], index: int) -> str:
-    return tokens[index].keyword if index < len(tokens) else ""
-
-
 _AFTER_SET = frozenset({"FROM", "WHERE", "ORDER", "LIMIT", "RETURNING"})
-
-
-class Target(NamedTuple):
-    """The folded name of a table, and the word after UPDATE OR, or an empty one."""
-
-    table: str
-    resolution: str
 
 
 class Assignment(NamedTuple):
@@ -139,17 +134,6 @@ class Assignment(NamedTuple):
     columns: tuple[str, ...]
     start: int
     stop: int
-
-
-def target(statement: Statement) -> Target:
-    """Return what an UPDATE or DELETE writes."""
-    tokens = statement.tokens[statement.main + 1 :][:6]
-    words = [token.keyword or token.text for token in tokens]
-    resolution = "".join(words[1:2]) if words[:1] == ["OR"] else ""
-    place = 2 if resolution else int(words[:1] == ["FROM"])
-    if words[place + 1 : place + 2] == ["."]:
-        place += 2
-    return Target(fold(tokens[place].name) if place < len(tokens) else "", resolution)
 
 
 def assignments(statement: Statement) -> Iterator[Assignment]:

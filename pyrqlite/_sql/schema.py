@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from pyrqlite._sql.ddl import TableText, TriggerText, read_table, read_trigger
+from pyrqlite._sql.dml import target
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.identifiers import fold, is_name
 from pyrqlite._sql.statement import Statement
@@ -313,6 +314,11 @@ class Schema:
     def triggers_on(self, name: str) -> Sequence[Trigger]:
         """Return the triggers on a table or view."""
         return self.triggers.get(fold(name), ())
+
+
+def written_table(statement: Statement, schema: Schema | None) -> Table | None:
+    """Return the table that an INSERT, UPDATE or DELETE names; None if it is not known."""
+    return None if schema is None else schema.tables.get(target(statement).table)
 
 
 def cached_by_schema(

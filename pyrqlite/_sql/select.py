@@ -26,13 +26,23 @@ class Core:
     rows: tuple[tuple[int, int], ...]
 
 
+def keyword_at(tokens: Sequence[Token], index: int) -> str:
+    """Return the keyword at this index; an empty text if there is none, or no token."""
+    return tokens[index].keyword if 0 <= index < len(tokens) else ""
+
+
 def is_distinct_from(tokens: Sequence[Token], index: int) -> bool:
     """Return whether this FROM belongs to IS [NOT] DISTINCT FROM."""
-    return (
-        index > 1
-        and tokens[index - 1].keyword == "DISTINCT"
-        and tokens[index - 2].keyword in ("IS", "NOT")
-    )
+    before = keyword_at(tokens, index - 2), keyword_at(tokens, index - 1)
+    return before in (("IS", "DISTINCT"), ("NOT", "DISTINCT"))
+
+
+def query_verb(tokens: Sequence[Token], start: int) -> int:
+    """Return the index of a query's verb, which follows its WITH clause; len(tokens) if it is missing there."""
+    if keyword_at(tokens, start) != "WITH":
+        return start
+    verbs = (i for i, each in at_depth_zero(tokens, start) if each.keyword in ("SELECT", "VALUES"))
+    return next(verbs, len(tokens))
 
 
 def split_commas(tokens: Sequence[Token], start: int, stop: int) -> list[tuple[int, int]]:
@@ -77,16 +87,11 @@ def _core(tokens: Sequence[Token], start: int, stop: int) -> Core:
         keyword = token.keyword
         if keyword == "FROM" and not is_distinct_from(tokens, index):
             source = index
-        if source is not None or keyword in AFTER_LIST or _opens_window(tokens, index):
+        opens_window = keyword == "WINDOW" and keyword_at(tokens, index + 2) == "AS"
+        if source is not None or keyword in AFTER_LIST or opens_window:
             end = index
             break
     return Core(start, stop, (begin, end), source, ())
-
-
-def _opens_window(tokens: Sequence[Token], index: int) -> bool:
-    return tokens[index].keyword == "WINDOW" and (
-        [token.keyword for token in tokens[index + 2 : index + 3]] == ["AS"]
-    )
 
 
 def _rows(tokens: Sequence[Token], start: int, stop: int) -> Iterator[tuple[int, int]]:

@@ -10,10 +10,9 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from pyrqlite._protocol.request import Item, item
-from pyrqlite._protocol.returning import written_name
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold, is_name
-from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
+from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokens import Token, quote_name
@@ -121,7 +120,7 @@ def predict(
     `is_reserved` says that the keys of new rows are reserved; `is_changed` that the transaction's own writes may
     have changed which rows the statement finds.
     """
-    table = _target(statement, schema)
+    table = written_table(statement, schema)
     if (
         table is None
         or table.kind != "table"
@@ -155,7 +154,7 @@ def predict_many(
         for column in zip(*rows, strict=True)
     ]
     found = predict(statement, values, schema, own, is_reserved=True, is_changed=False)
-    table = _target(statement, schema)
+    table = written_table(statement, schema)
     if found is None or found.effect is None or found.effect.unique or table is None:
         return None
     [cells] = clauses_of(statement, schema, table).rows or [{}]
@@ -176,7 +175,7 @@ def effect_of(
     statement: Statement, schema: Schema | None, keys: Sequence[int] | None
 ) -> Effect | None:
     """Return the effect of a write after its dry run: the new keys, if these are all."""
-    table = _target(statement, schema) if schema is not None else None
+    table = written_table(statement, schema)
     if schema is None or table is None or keys is None:
         return None
     if table.triggers and fold(table.name) in schema.inserted_by_triggers:
@@ -202,7 +201,7 @@ def is_certain(statement: Statement, schema: Schema | None, *, has_own_keys: boo
     if statement.kind is not StatementKind.WRITE:
         return True
     insert = parse_insert(statement)
-    table = _target(statement, schema) if schema is not None else None
+    table = written_table(statement, schema)
     if insert is None or table is None or insert.cores or insert.resolution in ("IGNORE", "FAIL"):
         return False
     returning = statement.returning
@@ -256,11 +255,6 @@ def _key_in(statement: Statement, schema: Schema) -> tuple[str, int | Operand] |
         if equality.column is table.rowid_column and len(equality.operands) == 1:
             return fold(table.name), equality.operands[0]
     return None
-
-
-def _target(statement: Statement, schema: Schema) -> Table | None:
-    """Return the table that a statement writes."""
-    return schema.table(written_name(statement))
 
 
 class _UncertainError(Exception):

@@ -18,7 +18,7 @@ from pyrqlite._forks import with_lock
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._sql.dml import Insert, parse_insert
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Schema, Table, cached_by_schema
+from pyrqlite._sql.schema import Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
@@ -73,7 +73,7 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     None if the statement has keys, or if its rows are those of a query.
     """
     insert = parse_insert(statement)
-    table = schema.table(insert.table) if insert is not None else None
+    table = written_table(statement, schema)
     if (
         insert is None
         or table is None
