@@ -58,7 +58,7 @@ def _pack_returning(statement: Statement, schema: Schema) -> PackedReturning | N
     if cells is None or len(cells) > _MOST_COLUMNS:
         return None
     values = [packed_values.EXACT.format(cell.sql) for cell in cells]
-    rowid = _rowid_name(table) if makes_rowid(statement, schema) else None
+    rowid = table.rowid_name if makes_rowid(statement, schema) else None
     if rowid is not None:
         values.append(_qualify(table, rowid))
     head = statement.text[: statement.tokens[statement.returning].start]
@@ -94,13 +94,6 @@ def makes_key(statement: Statement, schema: Schema | None) -> bool:
     return table is not None and table.rowid_column is not None
 
 
-def _rowid_name(table: Table) -> str | None:
-    """Return a name of the rowid, or None if columns have taken all of them."""
-    if table.rowid_column is not None:
-        return table.rowid_column.name
-    return next((name for name in ("rowid", "_rowid_", "oid") if table.is_rowid(name)), None)
-
-
 # An expression of these words has the same value when it is evaluated twice.
 _WORDS = frozenset(
     {"AND", "AS", "BETWEEN", "CASE", "CAST", "COLLATE", "ELSE", "END", "ESCAPE", "GLOB", "IN", "IS", "ISNULL",
@@ -134,7 +127,7 @@ def _cells(statement: Statement, start: int, table: Table) -> list[_Cell] | None
             found += [_column_cell(table, column) for column in table.columns if column.hidden != 1]
             continue
         name, stop = split_alias(tokens, begin, end)
-        column = _column(tokens[begin:stop], table)
+        column = table.column_in(tokens[begin:stop], [fold(table.name)])
         if stop == begin + 1 and column is None and table.is_rowid(tokens[begin].name):
             # Quoted, since the server's parser does not take the bare word.
             word = tokens[begin].name
@@ -151,11 +144,3 @@ def _cells(statement: Statement, start: int, table: Table) -> list[_Cell] | None
 
 def _column_cell(table: Table, column: Column) -> _Cell:
     return _Cell(column.name, column.declared_type.lower(), _qualify(table, column.name))
-
-
-def _column(item: Sequence[Token], table: Table) -> Column | None:
-    if len(item) == 3 and item[1].text == "." and fold(item[0].name) == fold(table.name):
-        item = item[2:]
-    if len(item) != 1 or not is_name(item[0]):
-        return None
-    return table.rowid_column if table.is_rowid(item[0].name) else table.column(item[0].name)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, wraps
 from itertools import pairwise
@@ -35,7 +35,7 @@ SCHEMA_QUERIES: tuple[str, ...] = (
 )
 # What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
 INTERNAL_PREFIX = "_pyrqlite_"
-_ROWID_NAMES = ("rowid", "_rowid_", "oid")
+ROWID_NAMES = ("rowid", "_rowid_", "oid")
 _MOST_MEMOS = 4096
 _AFFINITIES = (
     (("INT",), "INTEGER"),
@@ -171,6 +171,14 @@ class Table:
         """Return the column of this name, in any case."""
         return self._columns.get(fold(name))
 
+    def column_in(self, tokens: Sequence[Token], aliases: Collection[str]) -> Column | None:
+        """Return the column that `name` or `alias.name` means; None for other tokens. `aliases` are folded."""
+        if len(tokens) == 3 and tokens[1].text == "." and fold(tokens[0].name) in aliases:
+            tokens = tokens[2:]
+        if len(tokens) != 1 or not is_name(tokens[0]):
+            return None
+        return self.rowid_column if self.is_rowid(tokens[0].name) else self.column(tokens[0].name)
+
     @cached_property
     def text(self) -> TableText:
         """What its CREATE TABLE says beyond the pragmas."""
@@ -207,10 +215,17 @@ class Table:
             return key[0]
         return None
 
+    @property
+    def rowid_name(self) -> str | None:
+        """A name of the rowid, or None if columns have taken all of them."""
+        if self.rowid_column is not None:
+            return self.rowid_column.name
+        return next(filter(self.is_rowid, ROWID_NAMES), None)
+
     def is_rowid(self, name: str) -> bool:
         """Return whether the name means the rowid: it is one of its three, and no column has it."""
         return (
-            fold(name) in _ROWID_NAMES
+            fold(name) in ROWID_NAMES
             and self.kind == "table"
             and not self.without_rowid
             and self.column(name) is None

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._sql.dml import parse_insert
-from pyrqlite._sql.identifiers import fold, is_name
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -234,27 +234,29 @@ def _key_in(statement: Statement, schema: Schema) -> tuple[str, int | Operand] |
     table = schema.table(words[0].name) if 1 <= len(words) <= 2 else None
     if table is None or table.rowid_column is None:
         return None
+    aliases = {fold(word.name) for word in words}
     for place, (start, end) in enumerate(split_commas(tokens, 1, source)):
         column = [token for token in tokens[start:end] if token.keyword != "DISTINCT"]
         if column[-1].text == "*":
             break
-        if column[1:2] and column[1].text == ".":
-            column = column[2:]
-        if (
-            (len(column) == 1 or column[1].keyword == "AS")
-            and is_name(column[0])
-            and table.column(column[0].name) is table.rowid_column
-        ):
+        if _is_key(column, table, aliases):
             return fold(table.name), place
     # An aggregate returns a row even if it has found none.
     if where is None or any(token.text == "(" for token in tokens[:source]):
         return None
     stop = statement.find("GROUP", "HAVING", "ORDER", "LIMIT", start=where)
-    aliases = {fold(word.name) for word in words}
     for equality in clauses_of(statement, schema, table).equalities(where + 1, stop, aliases):
         if equality.column is table.rowid_column and len(equality.operands) == 1:
             return fold(table.name), equality.operands[0]
     return None
+
+
+def _is_key(result: Sequence[Token], table: Table, aliases: set[str]) -> bool:
+    """Return whether an entry of a list of results is the table's INTEGER PRIMARY KEY, by its own name."""
+    if len(result) > 2 and result[-2].keyword == "AS":
+        result = result[:-2]
+    key = table.column_in(result, aliases)
+    return key is not None and key is table.rowid_column and not table.is_rowid(result[-1].name)
 
 
 class _UncertainError(Exception):
@@ -460,20 +462,9 @@ class _Predictor:
         tokens, returning = self.statement.tokens, self.statement.returning
         assert returning is not None
         columns = split_commas(tokens, returning + 1, len(tokens))
-        if self.key is None or not all(self._is_key(tokens[a:b]) for a, b in columns):
+        if not all(_is_key(tokens[a:b], self.table, {self.name}) for a, b in columns):
             raise _UncertainError
         return [(key,) * len(columns) for key in keys]
-
-    def _is_key(self, tokens: Sequence[Token]) -> bool:
-        if [token.keyword for token in tokens[-2:-1]] == ["AS"]:
-            tokens = tokens[:-2]
-        if len(tokens) == 3 and tokens[1].text == "." and fold(tokens[0].name) == self.name:
-            tokens = tokens[2:]
-        return (
-            len(tokens) == 1
-            and is_name(tokens[0])
-            and self.table.column(tokens[0].name) is self.key
-        )
 
 
 _STORED = {

@@ -18,7 +18,7 @@ from pyrqlite._forks import with_lock
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._sql.dml import Insert, parse_insert
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Schema, Table, cached_by_schema, written_table
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
@@ -161,7 +161,7 @@ class _Place(NamedTuple):
 
 def _may_update_key(statement: Statement, insert: Insert, key: str) -> bool:
     """Return whether the upsert clause names the key: it may change the key of a row."""
-    names = {fold(key), "rowid", "_rowid_", "oid"}
+    names = {fold(key), *ROWID_NAMES}
     clause = statement.tokens[insert.source_end : statement.returning]
     return insert.updates and any(fold(token.name) in names for token in clause)
 
