@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema, written_table
+from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokens import Token, quote_name
-from pyrqlite._transaction.clauses import Operand, clauses_of, has_query, shows_rowid
+from pyrqlite._transaction.clauses import Cells, Operand, clauses_of, has_query, shows_rowid
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.
@@ -292,11 +292,7 @@ class _Predictor:
         keys: list[int] = []
         unique: list[UniqueRow] = []
         for cells in rows:
-            if None in cells.values():
-                raise _UncertainError
-            row = {name: cell.value(self.values) for name, cell in cells.items() if cell}
-            self._check_references(row)
-            self._check_nulls(row)
+            row = self._checked(cells)
             if self.key is not None:
                 key = row[fold(self.key.name)]
                 if type(key) is not int or (self.name, key) in self.own.keys:
@@ -386,21 +382,21 @@ class _Predictor:
         read_by_checks = {fold(token.name) for check in self.table.text.checks for token in check}
         if read_by_checks & changes.keys():
             raise _UncertainError
-        known = {name: cell.value(self.values) for name, cell in changes.items() if cell}
-        if len(known) < len(changes):
-            raise _UncertainError
-        self._check_references(known)
-        self._check_nulls(known)
-        touched = [
-            index
-            for index in self.table.unique_indexes
-            if self.table.depends_on(index) & known.keys()
-        ]
-        if not touched:
+        known = self._checked(changes)
+        if not self._unique_indexes(known):
             return []
         if keys is None or len(keys) != 1 or self._is_referenced or self.key is None:
             raise _UncertainError
         return [*self._unique(known, f" AND {quote_name(self.key.name)} <> {keys[0]}")]
+
+    def _checked(self, cells: Cells) -> dict[str, Value]:
+        """Return the values of a row, after checking that all are known and allowed."""
+        row = {name: cell.value(self.values) for name, cell in cells.items() if cell}
+        if len(row) < len(cells):
+            raise _UncertainError
+        self._check_references(row)
+        self._check_nulls(row)
+        return row
 
     def _check_nulls(self, row: Mapping[str, Value]) -> None:
         for name, value in row.items():
@@ -416,6 +412,11 @@ class _Predictor:
             if not key.is_deferred and any(row.get(fold(name)) is not None for name in key.columns):
                 raise _UncertainError
 
+    def _unique_indexes(self, row: Mapping[str, Value]) -> list[Index]:
+        """Return the unique indexes that depend on one of these columns."""
+        table = self.table
+        return [index for index in table.unique_indexes if table.depends_on(index) & row.keys()]
+
     @property
     def _is_referenced(self) -> bool:
         return any(
@@ -426,34 +427,25 @@ class _Predictor:
 
     def _unique(self, row: Mapping[str, Value], others: str = "") -> Iterator[UniqueRow]:
         """Yield the new rows of unique indexes, and let the query check that they do not exist."""
-        for index in self.table.unique_indexes:
-            if not self.table.depends_on(index) & row.keys():
-                continue
-            columns = [self.table.column(name) for name in index.columns if name is not None]
+        for index in self._unique_indexes(row):
+            names = [name for name in index.columns if name is not None and fold(name) in row]
             if (
                 index.partial
-                or len(columns) < len(index.columns)
+                or len(names) < len(index.columns)
                 or not {*map(str.upper, index.collations)} <= {"BINARY", "NOCASE", "RTRIM"}
             ):
                 raise _UncertainError
-            values = []
-            for column in columns:
-                if column is None or fold(column.name) not in row:
-                    raise _UncertainError
-                values.append(row[fold(column.name)])
+            values = [row[fold(name)] for name in names]
             if None in values:
                 continue  # NULLs are never equal
-            folded = tuple(
-                _folded(column, value) for column, value in zip(columns, values, strict=True)
-            )
+            folded = tuple(_folded(self.table.column(name), row[fold(name)]) for name in names)
             found = (self.name, index.name, folded)
             if found in self.own.unique:
                 raise _UncertainError
             yield found
             terms = (
-                f"{quote_name(column.name)} = ? COLLATE {collation}"
-                for column, collation in zip(columns, index.collations, strict=True)
-                if column is not None
+                f"{quote_name(name)} = ? COLLATE {collation}"
+                for name, collation in zip(names, index.collations, strict=True)
             )
             self._ask(" AND ".join(terms) + others, values)
 

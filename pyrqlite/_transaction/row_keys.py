@@ -123,13 +123,9 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
 
     def build(before: str = "", after: str = "") -> Statement:
         """Return the statement with this text around each key."""
-        edits = [place.edit(is_plain) for place in others]
-        return parse(
-            splice(
-                statement.text,
-                [*names, *edits, *(key.edit(is_plain, before, after) for key in keys)],
-            )
-        )
+        edits = names + [place.edit(is_plain) for place in others]
+        edits += [key.edit(is_plain, before, after) for key in keys]
+        return parse(splice(statement.text, edits))
 
     keyed = safe = build()
     if insert.resolution or insert.upsert or table.text.resolves_conflicts:
@@ -188,12 +184,14 @@ def _open_cells(statement: Statement, insert: Insert, place: int) -> list[_Place
 @lru_cache(maxsize=256)
 def next_key(table: Table) -> str:
     """Return SQL for a key after all that exist or are reserved."""
+    reserved = f"SELECT next FROM {ROW_KEYS} WHERE name = {quote_text(fold(table.name))}"
+    return f"max({_largest_key(table)} + 1, coalesce(({reserved}), 0))"
+
+
+def _largest_key(table: Table) -> str:
     assert table.rowid_column is not None
-    return (
-        f"max(coalesce((SELECT max({quote_name(table.rowid_column.name)}) FROM "
-        f"{quote_name(table.name)}), 0) + 1, coalesce((SELECT next FROM {ROW_KEYS} "
-        f"WHERE name = {quote_text(fold(table.name))}), 0))"
-    )
+    key = quote_name(table.rowid_column.name)
+    return f"coalesce((SELECT max({key}) FROM {quote_name(table.name)}), 0)"
 
 
 def reservation(table: Table, count: int, after: int) -> list[Item]:
@@ -201,11 +199,7 @@ def reservation(table: Table, count: int, after: int) -> list[Item]:
 
     They may be repeated without harm: unused keys are gaps.
     """
-    assert table.rowid_column is not None
-    last = (
-        f"max(coalesce((SELECT max({quote_name(table.rowid_column.name)}) FROM "
-        f"{quote_name(table.name)}), 0), ?2)"
-    )
+    last = f"max({_largest_key(table)}, ?2)"
     if table.autoincrement:  # SQLite's own sequence, which all clients respect
         name = quote_text(table.name)
         taken = f"max(seq, {last})"
