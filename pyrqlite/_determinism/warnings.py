@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
 from pyrqlite._determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._sql.ddl import Tokens, read_table
 from pyrqlite._sql.dml import Insert, assignments, parse_insert, target
 from pyrqlite._sql.functions import Source, find_calls, sources_of
 from pyrqlite._sql.identifiers import fold, is_name
-from pyrqlite._sql.schema import Schema, Table, Trigger, View
+from pyrqlite._sql.schema import Schema, Table, Trigger, View, reachable
 from pyrqlite._sql.select import is_distinct_from
-from pyrqlite._sql.statement import Statement, StatementKind, at_depth_zero
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokens import Token
 
 
@@ -108,7 +109,7 @@ class _Finder:
             and _varies(self.table.text.checks)
         ):
             yield _schema_cause("check", self.table.name)
-        for view in self._views():
+        for view in reachable(self._views(self.tokens), lambda view: self._views(view.tokens)):
             if view.sources & _VARIES:
                 yield _schema_cause("view", view.name)
 
@@ -119,15 +120,9 @@ class _Finder:
             events.add("UPDATE")
         if self.insert is not None and self.insert.resolution == "REPLACE":
             events.add("DELETE")
-        found: list[Trigger] = []
-        waiting = [t for t in self.schema.triggers_on(self.name) if t.text.event in events]
-        while waiting:
-            trigger = waiting.pop()
-            if trigger not in found:
-                found.append(trigger)
-                for name in trigger.text.writes:
-                    waiting.extend(self.schema.triggers_on(name))
-        return found
+        on = self.schema.triggers_on
+        fired = (trigger for trigger in on(self.name) if trigger.text.event in events)
+        return reachable(fired, lambda trigger: chain.from_iterable(map(on, trigger.text.writes)))
 
     def _leaves_out_default(self, trigger: Trigger) -> bool:
         """Return whether a trigger inserts rows without a column whose DEFAULT reads a clock."""
@@ -141,16 +136,9 @@ class _Finder:
             for column in table.insertable
         )
 
-    def _views(self) -> list[View]:
-        """Return the views that the write names, and those in their definitions."""
-        found: list[View] = []
-        waiting = list(self.tokens)
-        while waiting:
-            view = self.schema.view(waiting.pop().name)
-            if view is not None and view not in found:
-                found.append(view)
-                waiting.extend(view.tokens)
-        return found
+    def _views(self, tokens: Tokens) -> Iterator[View]:
+        """Yield the views that these tokens name."""
+        return filter(None, (self.schema.view(token.name) for token in tokens))
 
     def _of_defaults(self, insert: Insert, table: Table) -> Iterator[Cause]:
         """Yield DEFAULTs in a time zone, and those that REPLACE puts in place of a NULL from a query."""
@@ -203,11 +191,8 @@ class _Finder:
             key is not None and insert.columns is not None and fold(key.name) not in insert.columns
         )
         resolves = insert.upsert or insert.resolution in ("IGNORE", "REPLACE")
-        return (makes_keys or resolves) and not any(
-            token.keyword == "ORDER"
-            for index, token in at_depth_zero(self.tokens, insert.source)
-            if index < insert.source_end
-        )
+        order = self.statement.find("ORDER", start=insert.source)
+        return (makes_keys or resolves) and (order is None or order >= insert.source_end)
 
     def _of_steps(self, table: Table) -> Iterator[Cause]:
         """Yield an UPDATE such as `SET place = place + 1`: in another order, the next row is in the way."""

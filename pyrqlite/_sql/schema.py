@@ -54,6 +54,17 @@ def affinity_of(declared_type: str) -> str:
     return "NUMERIC" if declared else "BLOB"
 
 
+def reachable(start: Iterable[T], neighbours: Callable[[T], Iterable[T]]) -> list[T]:
+    """Return these objects, their neighbours, the neighbours of those, and so on; each once."""
+    found: list[T] = []
+    waiting = list(start)
+    while waiting:
+        if (each := waiting.pop()) not in found:
+            found.append(each)
+            waiting.extend(neighbours(each))
+    return found
+
+
 @dataclass(frozen=True)
 class Column:
     """A column of an ordinary table. `default` is the text of its DEFAULT, without parentheses around
@@ -238,13 +249,9 @@ class Table:
 
     def depends_on(self, index: Index) -> frozenset[str]:
         """Return the columns, folded, on which the entries of an index of this table depend; perhaps more."""
-        waiting = {fold(name) for name in index.columns if name is not None}
-        waiting |= index.words
-        found: set[str] = set()
-        while waiting:
-            found.add(name := waiting.pop())
-            expression = self.text.generated.get(name, ())
-            waiting |= {fold(token.name) for token in expression} - found
+        named = index.words | {fold(name) for name in index.columns if name is not None}
+        generated = self.text.generated
+        found = reachable(named, lambda name: [fold(t.name) for t in generated.get(name, ())])
         return frozenset(name for name in found if self.column(name) is not None)
 
     @cached_property
@@ -398,32 +405,22 @@ def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> 
     )
 
 
-def _columns(rows: Iterable[Sequence[Any]]) -> dict[str, list[Column]]:
+def _columns(rows: Iterable[list[Any]]) -> dict[str, list[Column]]:
     found: dict[str, list[Column]] = {}
-    for table, _, name, declared_type, not_null, default, key, hidden in sorted(
-        rows, key=lambda row: (row[0], row[1])
-    ):
+    for table, _, name, declared_type, not_null, default, key, hidden in sorted(rows):
         column = Column(name, declared_type or "", bool(not_null), default, key, hidden)
         found.setdefault(table, []).append(column)
     return found
 
 
 def _indexes(rows: Iterable[Sequence[Any]], texts: Mapping[str, str]) -> dict[str, list[Index]]:
-    keys: dict[tuple[str, str], list[Sequence[Any]]] = {}
-    for row in rows:
-        keys.setdefault((row[0], row[1]), []).append(row)
+    keys: dict[tuple[Any, ...], list[tuple[int, str | None, str]]] = {}
+    for *head, place, _, column, collation in rows:
+        keys.setdefault(tuple(head), []).append((place, column, collation))
     found: dict[str, list[Index]] = {}
-    for (table, name), key in keys.items():
-        key.sort(key=lambda row: row[5])
-        _, _, unique, origin, partial, *_ = key[0]
-        index = Index(
-            name,
-            bool(unique),
-            origin,
-            bool(partial),
-            tuple(row[7] for row in key),
-            tuple(row[8] for row in key),
-            texts.get(name, ""),
-        )
+    for (table, name, unique, origin, partial), key in keys.items():
+        _, columns, collations = zip(*sorted(key), strict=True)
+        sql = texts.get(name, "")
+        index = Index(name, bool(unique), origin, bool(partial), columns, collations, sql)
         found.setdefault(table, []).append(index)
     return found
