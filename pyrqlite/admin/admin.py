@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
+from pyrqlite._transaction import tracking
 from pyrqlite.admin import backups, operations
 from pyrqlite.admin.files import File, FileUpload, Progress, open_source, open_target
 from pyrqlite.admin.operations import NodeChoice
@@ -92,11 +93,11 @@ class Admin:
         Raises:
             ProgrammingError: there is no such table.
         """
-        self._run(operations.track(self._session, table))
+        self._run(operations.change_schema(self._session, tracking.track(table)))
 
     def untrack(self, table: str) -> None:
         """Remove the triggers of `track`."""
-        self._run(operations.untrack(self._session, table))
+        self._run(operations.change_schema(self._session, tracking.untrack(table)))
 
     def backup(
         self,

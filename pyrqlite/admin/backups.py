@@ -88,14 +88,9 @@ def backup(
     """Copy the leader's database, or that of the node `at`, to a file; return the number of bytes."""
     download = FileDownload(file, form.check, progress)
     timeout = call_timeout(session, timeout)
-
-    def request(flags: str) -> Request:
-        return Request("GET", form.target + flags, None, Kind.ADMIN, timeout, download=download)
-
-    if at is None:
-        yield from send_request(session.cluster, request("&redirect"))
-    else:
-        yield from send_to(session, at, request("&noleader"))
+    target = form.target + ("&redirect" if at is None else "&noleader")
+    request = Request("GET", target, None, Kind.ADMIN, timeout, download=download)
+    yield from send_to(session, at, request)
     check_complete(download.check)
     return download.done
 

@@ -175,9 +175,7 @@ def _check_statements(text: mmap.mmap, name: str) -> bool:
     position, transactions, is_outside = 0, 0, False
     opened_by = ""
     while position < len(text):
-        end = _statement_end(text, position, name)
-        verb, *words = _words(text, position, end) or [""]
-        position = end
+        (verb, *words), position = _statement(text, position, name)
         if opened_by:
             is_rollback = verb == "ROLLBACK" and "TO" not in words
             is_release = verb == "RELEASE" and opened_by == "SAVEPOINT"
@@ -195,19 +193,16 @@ def _check_statements(text: mmap.mmap, name: str) -> bool:
     return transactions == 1 and not is_outside
 
 
-def _words(text: mmap.mmap, start: int, end: int) -> list[str]:
-    lead = _LEAD.match(text, start, end)
-    found = lead.group(1) if lead is not None else None
-    return found.decode().upper().split() if found else []
-
-
-def _statement_end(text: mmap.mmap, start: int, name: str) -> int:
+def _statement(text: mmap.mmap, start: int, name: str) -> tuple[list[str], int]:
+    """Return the first words of the statement that starts here, in upper case, and the position after it."""
     end = _part_end(text, start, name)
     lead = _LEAD.match(text, start, end)
-    if lead is not None and lead.group(1) is not None and _TRIGGER.match(text, lead.start(1), end):
+    if lead is None or lead[1] is None:
+        return [""], end
+    if _TRIGGER.match(lead[1]):
         while end < len(text) and not sqlite3.complete_statement(text[start:end].decode()):
             end = _part_end(text, end, name)
-    return end
+    return lead[1].decode().upper().split(), end
 
 
 def _part_end(text: mmap.mmap, start: int, name: str) -> int:

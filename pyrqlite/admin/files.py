@@ -15,7 +15,7 @@ import stat
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -160,48 +160,31 @@ def open_source(file: File, *, check: bool = True) -> Iterator[Source]:
 
     If it is not a regular file, it is first copied to a temporary one, since its size must be known.
     """
-    if isinstance(file, (str, os.PathLike)):
-        name = os.fspath(file)
-        with (
-            _local_errors_raised(),
-            open(name, "rb") as opened,
-            _decompressed(opened, name) as settled,
-        ):
-            if settled is opened:
-                _check_no_journal(name)
-            yield _inspect(settled, name, check=check)
-        return
-    _check_binary(file, "read")
-    name = str(getattr(file, "name", "the file"))
-    with (
-        _local_errors_raised(),
-        _temporary_copy(file) as copy,
-        _decompressed(copy, name) as settled,
-    ):
-        yield _inspect(settled, name, check=check)
+    with _local_errors_raised(), ExitStack() as stack:
+        regular = None
+        if isinstance(file, (str, os.PathLike)):
+            name = os.fspath(file)
+            file = stack.enter_context(open(name, "rb"))
+            regular = file if stat.S_ISREG(os.fstat(file.fileno()).st_mode) else None
+        else:
+            _check_binary(file, "read")
+            name = str(getattr(file, "name", "the file"))
+        file = regular or stack.enter_context(_temporary_copy(file))
+        is_compressed = file.read(len(_GZIP)) == _GZIP
+        file.seek(0)
+        if is_compressed:
+            try:
+                with gzip.open(file) as packed:
+                    file = stack.enter_context(_temporary_copy(packed))
+            except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+                raise ProgrammingError(f"{name} cannot be decompressed: {error}") from None
+        elif regular:
+            _check_no_journal(name)
+        yield _inspect(file, name, check=check)
 
 
 @contextmanager
-def _decompressed(file: BinaryIO, name: str) -> Iterator[BinaryIO]:
-    """Return the file itself, or a temporary copy if it is compressed or cannot be read twice."""
-    if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-        with _temporary_copy(file) as copy, _decompressed(copy, name) as settled:
-            yield settled
-        return
-    start = file.read(len(_GZIP))
-    file.seek(0)
-    if start != _GZIP:
-        yield file
-        return
-    try:
-        with gzip.open(file) as packed, _temporary_copy(packed) as unpacked:  # type: ignore[arg-type]
-            yield unpacked
-    except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        raise ProgrammingError(f"{name} cannot be decompressed: {error}") from None
-
-
-@contextmanager
-def _temporary_copy(file: BinaryIO) -> Iterator[BinaryIO]:
+def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
     # Not a NamedTemporaryFile: Windows would not let SQLite open it a second time.
     with (
         tempfile.TemporaryDirectory(prefix="pyrqlite-") as folder,

@@ -13,7 +13,6 @@ from pyrqlite._engine.session import Session, call_options
 from pyrqlite._engine.write import write_script
 from pyrqlite._protocol.errors import http_error
 from pyrqlite._sql.statement import parse
-from pyrqlite._transaction import tracking
 from pyrqlite._transport.io import Flow, Kind, Request, Response, Send, TransportError
 from pyrqlite.errors import (
     AccessDeniedError,
@@ -36,13 +35,13 @@ _REMOVE = "/remove?timeout=30s&redirect"
 def nodes(session: Session, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
     """Return all nodes, voters or not; each has `wait` seconds to answer the node that lists them."""
     target = f"/nodes?ver=2&nonvoters&timeout={duration(wait)}"
-    return listed_nodes((yield from send_request(session.cluster, _get(session, target, timeout))))
+    return listed_nodes((yield from _get(session, None, target, timeout)))
 
 
 def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInfo]:
     """Return the leader; raise NoLeaderError if there is none."""
     target = f"/leader?timeout={duration(wait)}"
-    found = document((yield from send_request(session.cluster, _get(session, target, timeout))))
+    found = document((yield from _get(session, None, target, timeout)))
     if not isinstance(found, dict):
         raise InternalError(f"the leader is not described as rqlite does: {found!r}")
     return node_info(found)
@@ -51,7 +50,7 @@ def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInf
 def status(session: Session, at: NodeChoice, key: str | None, timeout: float | None) -> Flow[Any]:
     """Return what a node reports about itself, or the part of it at the dotted path `key`."""
     target = "/status" if key is None else f"/status?key={quote(key)}"
-    return document((yield from send_to(session, at, _get(session, target, timeout))))
+    return document((yield from _get(session, at, target, timeout)))
 
 
 def ready(
@@ -60,7 +59,7 @@ def ready(
     """Return whether a node serves requests, and with `sync` has applied the log."""
     target = f"/readyz?timeout={duration(wait)}" + ("&sync" if sync else "")
     try:
-        response = yield from send_to(session, at, _get(session, target, timeout))
+        response = yield from _get(session, at, target, timeout)
     except OperationalError as error:
         if error.http_status != 503 or error.body is None:
             raise
@@ -137,17 +136,8 @@ def snapshot(
     return True
 
 
-def track(session: Session, table: str) -> Flow[None]:
-    """Add the triggers that record what other programs write to a table."""
-    yield from _change_schema(session, tracking.track(table))
-
-
-def untrack(session: Session, table: str) -> Flow[None]:
-    """Remove the triggers of `track`."""
-    yield from _change_schema(session, tracking.untrack(table))
-
-
-def _change_schema(session: Session, statements: Sequence[str]) -> Flow[None]:
+def change_schema(session: Session, statements: Sequence[str]) -> Flow[None]:
+    """Run these statements as one script; raise ProgrammingError if a transaction is open."""
     check_no_transaction(session, "the schema is changed")
     yield from write_script(session, [*map(parse, statements)], call_options(session.options))
 
@@ -205,5 +195,6 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
     return node
 
 
-def _get(session: Session, target: str, timeout: float | None) -> Request:
-    return Request("GET", target, None, Kind.ADMIN, call_timeout(session, timeout))
+def _get(session: Session, at: NodeChoice, target: str, timeout: float | None) -> Flow[Response]:
+    request = Request("GET", target, None, Kind.ADMIN, call_timeout(session, timeout))
+    return send_to(session, at, request)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
+from pyrqlite._transaction import tracking
 from pyrqlite.admin import backups, operations
 from pyrqlite.admin.files import File, FileUpload, Progress, open_source, open_target
 from pyrqlite.admin.operations import NodeChoice
@@ -75,11 +76,11 @@ class AsyncAdmin:
 
     async def track(self, table: str) -> None:
         """Add triggers that record what other programs write to a table."""
-        await self._run(operations.track(self._session, table))
+        await self._run(operations.change_schema(self._session, tracking.track(table)))
 
     async def untrack(self, table: str) -> None:
         """Remove the triggers of `track`."""
-        await self._run(operations.untrack(self._session, table))
+        await self._run(operations.change_schema(self._session, tracking.untrack(table)))
 
     async def backup(
         self,
