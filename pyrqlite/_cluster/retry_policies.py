@@ -6,7 +6,7 @@ Most programs never need a policy, so tenacity is imported with the first.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._transport.io import DeadlineExceeded, Flow, Send, SendAll, Sleep
@@ -78,7 +78,7 @@ class Retries:
         self._error = error
         self._state.set_exception((type(error), error, error.__traceback__))
 
-    def next(self) -> Flow[bool]:
+    def next(self) -> Generator[Sleep, Any, bool]:
         """Wait, and return True when it is time for the next attempt; raises the last error if there is none."""
         while True:
             do = self._policy.iter(retry_state=self._state)

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Shared(Generic[T]):
-    """Objects by key, each with the number of its users. The key None shares novalue. Thread safe."""
+    """Objects by key, each with the number of its users. The key None shares nothing. Thread safe."""
 
     _lock: Any
 
@@ -64,7 +64,7 @@ class Shared(Generic[T]):
             closed.set()
         return True
 
-    def drop(self, unwanted: Callable[[Hashable], bool]) -> None:
+    def drop(self, unwanted: Callable[[Any], bool]) -> None:
         """Forget the objects of some keys, without closing them."""
         with self._lock:
             for key in [key for key in self._values if unwanted(key)]:

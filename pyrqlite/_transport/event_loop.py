@@ -13,8 +13,9 @@ import ipaddress
 import socket
 import ssl
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Coroutine, Iterable
+from functools import cached_property
 from typing import Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
@@ -45,9 +46,8 @@ class AsyncioTransport:
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in options.headers.items())
-        self._ssl: ssl.SSLContext | None = None
         self._idle: dict[Node, list[_Connection]] = {}
-        self._limits: dict[Node, ConnectionLimit] = {}
+        self._limits = defaultdict[Node, ConnectionLimit](lambda: ConnectionLimit(MAX_CONNECTIONS))
         self._connections: set[_Connection] = set()
         self._closed = False
         self._thread_transports: set[InterruptibleTransport] = set()
@@ -56,9 +56,7 @@ class AsyncioTransport:
         """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
         if request.upload is not None or request.download is not None:
             return await self._send_in_thread(node, request)
-        limit = self._limits.get(node) or self._limits.setdefault(
-            node, ConnectionLimit(MAX_CONNECTIONS)
-        )
+        limit = self._limits[node]
         await limit.acquire(request.until)
         try:
             return await self._send(node, request)
@@ -153,7 +151,7 @@ class AsyncioTransport:
     async def _connect_to(self, address: str, node: Node, request: Request) -> _Connection:
         loop = asyncio.get_running_loop()
         connection = _Connection(loop, self._connections)
-        context = self._context() if node.scheme == "https" else None
+        context = self._ssl_context if node.scheme == "https" else None
         connecting = loop.create_connection(
             lambda: connection,
             address,
@@ -197,10 +195,9 @@ class AsyncioTransport:
         except (OSError, UnicodeError) as error:
             raise NotSent(reason(error)) from error
 
-    def _context(self) -> ssl.SSLContext:
-        if self._ssl is None:
-            self._ssl = self._options.make_ssl_context()
-        return self._ssl
+    @cached_property
+    def _ssl_context(self) -> ssl.SSLContext:
+        return self._options.make_ssl_context()
 
     async def close(self) -> None:
         """Close all sockets. Those that wait for a response are reset."""
@@ -347,9 +344,7 @@ class _Connection(asyncio.Protocol):
     @property
     def has_sent_all(self) -> bool:
         """Whether the last request was sent completely: a node may answer before it has read all."""
-        if self._transport is None:
-            return False
-        return self._transport.get_write_buffer_size() == 0
+        return self._transport is not None and self._transport.get_write_buffer_size() == 0
 
     @property
     def _is_open(self) -> bool:

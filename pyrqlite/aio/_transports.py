@@ -38,7 +38,7 @@ def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
         raise InterfaceError(
             "a requests.Session would stop the event loop: leave the option session out"
         )
-    _shared.drop(_is_of_a_closed_loop)
+    _shared.drop(lambda key: key[0].is_closed())
     return _shared.acquire(_key(options), lambda: AsyncioTransport(transport_options(options)))
 
 
@@ -60,12 +60,6 @@ async def release(options: Options, transport: AsyncTransport, then: Callable[[]
 
 def _key(options: Options) -> Hashable:
     return (asyncio.get_running_loop(), options.shared_by())
-
-
-def _is_of_a_closed_loop(key: Hashable) -> bool:
-    assert isinstance(key, tuple)
-    loop: asyncio.AbstractEventLoop = key[0]
-    return loop.is_closed()
 
 
 class AsyncEmbeddedTransport:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
@@ -24,14 +23,13 @@ from pyrqlite._engine.savepoints import (
 )
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
-from pyrqlite._transport.io import Flow, Request, Response
+from pyrqlite._transport.io import Flow
 from pyrqlite._watching import Watch
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor
 from pyrqlite.connection import policy_of
 from pyrqlite.errors import Error, ProgrammingError
-from pyrqlite.node import Node
 from pyrqlite.options import Options, takes_options
 from pyrqlite.row import R, RowFactory
 
@@ -257,12 +255,7 @@ class AsyncConnection(BaseConnection[R]):
         self.session  # noqa: B018  (raises on a closed connection)
         return self
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         if self.closed:
             return
         if exc_type is None:
@@ -291,12 +284,7 @@ class _Transaction(AbstractAsyncContextManager[None]):
     async def __aenter__(self) -> None:
         self._savepoint = open_block(self._session)
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         committed = False
         try:
             if exc_type is None:
@@ -318,13 +306,8 @@ class _Awaited(AbstractAsyncContextManager[None]):
     async def __aenter__(self) -> None:
         self._context.__enter__()
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        self._context.__exit__(exc_type, exc, traceback)
+    async def __aexit__(self, *exc_info: Any) -> None:
+        self._context.__exit__(*exc_info)
 
 
 class Connecting(Generic[R]):
@@ -354,16 +337,11 @@ class Connecting(Generic[R]):
         self._connection = await self._open()
         return self._connection
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *exc_info: Any) -> None:
         connection, self._connection = self._connection, None
         assert connection is not None
         try:
-            await connection.__aexit__(exc_type, exc, traceback)
+            await connection.__aexit__(*exc_info)
         finally:
             await connection.close()
 
@@ -397,13 +375,10 @@ async def run_transaction(
 async def call_with_retry(policy: tenacity.Retrying, attempt: Callable[[], Awaitable[T]]) -> T:
     """Await `attempt()`, again after each error that `policy` repeats, and return its result."""
     retries = Retries(policy)
-    while await run(retries.next(), _send_nothing):
+    while True:
+        for pause in retries.next():  # raises the last error if no attempt is left
+            await asyncio.sleep(pause.seconds)
         try:
             return await attempt()
         except Exception as error:
             retries.failed(error)
-    raise AssertionError("a policy ends with an attempt or with an error")
-
-
-async def _send_nothing(node: Node, request: Request) -> Response:
-    raise AssertionError("a policy sends nothing")
