@@ -35,16 +35,14 @@ SQLITE3_LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 LEVELS = ("none", "weak", "linearizable", "strong", "auto")
 UNLIMITED_REDIRECTS = -1
 DEFAULT_PORT = 4001
+_TRUE, _FALSE = ("1", "true", "yes", "on", ""), ("0", "false", "no", "off")
 _DURATION = re.compile(r"(?:\d+(?:\.\d*)?(?:ns|us|µs|ms|s|m|h))+")
 
 
 def _boolean(text: str) -> bool:
-    values = {"1": True, "true": True, "yes": True, "on": True, "": True}
-    values.update({"0": False, "false": False, "no": False, "off": False})
-    try:
-        return values[text.lower()]
-    except KeyError:
-        raise ValueError(f"{text!r} is neither true nor false") from None
+    if text.lower() not in _TRUE + _FALSE:
+        raise ValueError(f"{text!r} is neither true nor false")
+    return text.lower() in _TRUE
 
 
 def _seconds(text: str) -> float | None:
@@ -55,6 +53,7 @@ def _option(
     doc: str,
     default: Any,
     parse: Callable[[str], Any] | None = None,
+    *,
     cluster: bool = False,
     secret: bool = False,
 ) -> Any:
@@ -64,6 +63,9 @@ def _option(
     """
     metadata = {"doc": doc, "parse": parse, "cluster": cluster}
     return field(default=default, metadata=metadata, kw_only=True, repr=not secret)
+
+
+_cluster_option = functools.partial(_option, cluster=True)
 
 
 @dataclass(frozen=True)
@@ -80,15 +82,15 @@ class Options(Generic[R]):
         },
         repr=False,  # it may hold a password
     )
-    scheme: str = _option("`http`, `https` or `:memory:`.", "http", None, True)
-    host: str = _option(
-        "The host of a node, or several as `host:port,host:port`.", "localhost", None, True
+    scheme: str = _cluster_option("`http`, `https` or `:memory:`.", "http")
+    host: str = _cluster_option(
+        "The host of a node, or several as `host:port,host:port`.", "localhost"
     )
-    port: int = _option(
-        "The HTTP port of each node for which `host` gives no port.", DEFAULT_PORT, None, True
+    port: int = _cluster_option(
+        "The HTTP port of each node for which `host` gives no port.", DEFAULT_PORT
     )
-    user: str | None = _option("The user name for HTTP basic authentication.", None, None, True)
-    password: str | None = _option("The password of this user.", None, None, True, secret=True)
+    user: str | None = _cluster_option("The user name for HTTP basic authentication.", None)
+    password: str | None = _cluster_option("The password of this user.", None, secret=True)
     level: str | None = _option(
         "The read level: none, weak, linearizable, strong or auto. The default of the server is weak.",
         None,
@@ -108,23 +110,19 @@ class Options(Generic[R]):
         None,
         int,
     )
-    read_from: str | NodeSelector = _option(
+    read_from: str | NodeSelector = _cluster_option(
         "Which node answers reads at the levels none and auto: nearest, leader, "
         "round_robin, random, or your own selector (pyrqlite.selectors).",
         "nearest",
         str,
-        True,
     )
-    local: str | None = _option(
+    local: str | None = _cluster_option(
         "The SQLite file of a node on this machine, which then answers small reads, or `auto` to find it.",
         None,
         str,
-        True,
     )
     timeout: float | None = _option(
-        "How many seconds each attempt waits for a response; None waits forever.",
-        60.0,
-        _seconds,
+        "How many seconds each attempt waits for a response; None waits forever.", 60.0, _seconds
     )
     deadline: float | None = _option(
         "How many seconds a call may take in total, with all its attempts; None sets no limit.",
@@ -136,11 +134,10 @@ class Options(Generic[R]):
         None,
         _seconds,
     )
-    connect_timeout: float | None = _option(
+    connect_timeout: float | None = _cluster_option(
         "How many seconds to wait for a new connection to a node; None waits forever.",
         5.0,
         _seconds,
-        True,
     )
     autocommit: int = _option(
         "Apply each statement at once. If False, commit() applies the transaction. "
@@ -173,82 +170,66 @@ class Options(Generic[R]):
         _boolean,
     )
     clock: Callable[[], float] | None = _option(
-        "A function that returns the current time, used by freeze in place of time.time.",
-        None,
-        None,
+        "A function that returns the current time, used by freeze in place of time.time.", None
     )
-    max_redirects: int = _option(
+    max_redirects: int = _cluster_option(
         "How many redirects to the leader to follow for each request; -1 sets no limit.",
         UNLIMITED_REDIRECTS,
         int,
-        True,
     )
     max_request_bytes: int = _option(
         "The maximum size of an executemany() in bytes. A larger one raises an error.",
         256 * 1024 * 1024,
         int,
     )
-    ca_cert: str | None = _option(
-        "A PEM file with the certificates to trust, in place of those of the system.",
-        None,
-        str,
-        True,
+    ca_cert: str | None = _cluster_option(
+        "A PEM file with the certificates to trust, in place of those of the system.", None, str
     )
-    client_cert: str | None = _option("A PEM file with the client's certificate.", None, str, True)
-    client_key: str | None = _option(
-        "A PEM file with the private key, if it is not in client_cert.", None, str, True
+    client_cert: str | None = _cluster_option(
+        "A PEM file with the client's certificate.", None, str
     )
-    insecure: bool = _option(
-        "Do not check the certificates of the nodes. Use it only for tests.", False, _boolean, True
+    client_key: str | None = _cluster_option(
+        "A PEM file with the private key, if it is not in client_cert.", None, str
     )
-    ssl_context: ssl.SSLContext | None = _option(
-        "Your own ssl.SSLContext, in place of the four options above.", None, None, True
+    insecure: bool = _cluster_option(
+        "Do not check the certificates of the nodes. Use it only for tests.", False, _boolean
     )
-    session: requests.Session | None = _option(
-        "Your own requests.Session, which then sends all requests.", None, None, True
+    ssl_context: ssl.SSLContext | None = _cluster_option(
+        "Your own ssl.SSLContext, in place of the four options above.", None
     )
-    discovery: bool = _option(
-        "Ask the cluster for its nodes, and use those that can be reached.",
-        True,
-        _boolean,
-        True,
+    session: requests.Session | None = _cluster_option(
+        "Your own requests.Session, which then sends all requests.", None
     )
-    translate_address: Callable[[str], str | None] | None = _option(
+    discovery: bool = _cluster_option(
+        "Ask the cluster for its nodes, and use those that can be reached.", True, _boolean
+    )
+    translate_address: Callable[[str], str | None] | None = _cluster_option(
         "A function that maps the address that a node advertises to the address to use, "
         "or to None to ignore the node.",
         None,
-        None,
-        True,
     )
     embedded: Mapping[str, Any] | None = _option(
         "Options of the server in this process, such as `{'fk': True}`: the keywords of "
         "`rqlite_embedded.open_database`.",
         None,
     )
-    retry: tenacity.Retrying | None = _option(
+    retry: tenacity.Retrying | None = _cluster_option(
         "A tenacity policy for waiting until the cluster has a leader. By default, the "
         "driver waits for 10 seconds.",
         None,
-        None,
-        True,
     )
-    exactly_once_retry: tenacity.Retrying | None = _option(
+    exactly_once_retry: tenacity.Retrying | None = _cluster_option(
         "A tenacity policy for sending a write again with exactly_once. By default, the "
         "driver tries for at least a minute and 5 times.",
         None,
-        None,
-        True,
     )
     row_factory: RowFactory[R] | None = _option(
         "What makes the rows: `Row`, `dict_row`, `namedtuple_row`, `scalar_row`, `class_row(YourClass)`, or your "
         "own function of the cursor and the tuple of values.",
         None,
     )
-    log_values: bool = _option(
-        "Log SQL statements and their values at the level DEBUG.",
-        False,
-        _boolean,
-        True,
+    log_values: bool = _cluster_option(
+        "Log SQL statements and their values at the level DEBUG.", False, _boolean
     )
 
     def __post_init__(self) -> None:
