@@ -9,7 +9,7 @@ from functools import partial
 from pyrqlite._sql import select
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.dml import parse_insert
-from pyrqlite._sql.functions import Call, Source, find_calls, may_have_calls
+from pyrqlite._sql.functions import Source, SqlCall, find_calls, may_have_calls
 from pyrqlite._sql.identifiers import ends_operand
 from pyrqlite._sql.statement import Statement, StatementKind, at_depth_zero, cached, closing
 from pyrqlite._sql.tokens import Kind, Token
@@ -35,7 +35,7 @@ class Calls:
     that a bare integer could be taken for the number of a column.
     """
 
-    all: Sequence[Call] = ()
+    all: Sequence[SqlCall] = ()
     repeated: Sequence[int] = b""
     labels: Sequence[Label] = ()
     has_order: bool = False
@@ -163,7 +163,7 @@ class _Places:
 
 
 def _labels(
-    statement: Statement, items: Sequence[tuple[int, int]], calls: Sequence[Call]
+    statement: Statement, items: Sequence[tuple[int, int]], calls: Sequence[SqlCall]
 ) -> Iterator[Label]:
     tokens = statement.tokens
     for start, stop in items:

@@ -19,9 +19,9 @@ from pyrqlite._sql.functions import (
     EXTENSIONS,
     TIME_ARGUMENTS,
     Argument,
-    Call,
     Meaning,
     Source,
+    SqlCall,
 )
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Placeholders
@@ -124,10 +124,10 @@ def freeze_rows(
     if not calls_in(statement).all:
         return FrozenRows(statement.text, list(rows))
     work = _Freezer(statement, context, original)
-    drawn: list[Call] = []
+    drawn: list[SqlCall] = []
     added: dict[int, int] = {}
 
-    def add_placeholder(call: Call) -> str:
+    def add_placeholder(call: SqlCall) -> str:
         drawn.append(call)
         added[statement.tokens[call.start].start] = statement.placeholders.count + len(drawn)
         return "?"
@@ -232,12 +232,12 @@ class _Freezer:
             return f"({value}+0)"  # no bare integer: ORDER BY 1 means the first column
         return f"({value})" if value < 0 else str(value)
 
-    def _replace_call(self, call: Call, text: str) -> Edit:
+    def _replace_call(self, call: SqlCall, text: str) -> Edit:
         return Edit(self.tokens[call.start].start, self.tokens[call.stop - 1].end, text)
 
     # Random numbers.
 
-    def randoms(self, render: Callable[[Call], str]) -> list[Edit]:
+    def randoms(self, render: Callable[[SqlCall], str]) -> list[Edit]:
         """Replace each random number of a write by what `render` returns for it; those of a query stay."""
         if not self.is_replicated:
             return []
@@ -246,7 +246,7 @@ class _Freezer:
             self._check_random(call)
         return [self._replace_call(call, render(call)) for call in calls]
 
-    def _check_random(self, call: Call) -> None:
+    def _check_random(self, call: SqlCall) -> None:
         if call.name in EXTENSIONS:
             raise NotSupportedError(
                 f"{call.name}() would give another value on every node: "
@@ -264,7 +264,7 @@ class _Freezer:
                 f"literal size up to {_LARGEST_BLOB}: bind os.urandom(n) instead"
             )
 
-    def draw(self, call: Call) -> int | bytes:
+    def draw(self, call: SqlCall) -> int | bytes:
         """Return a value as random() or randomblob() would."""
         if call.size is not None:
             return self.context.random_bytes(call.size)
@@ -272,14 +272,14 @@ class _Freezer:
         # As in SQLite, so that abs(random()) never overflows.
         return -(number & _LARGEST_INTEGER) if number < 0 else number
 
-    def random_literal(self, call: Call) -> str:
+    def random_literal(self, call: SqlCall) -> str:
         """Return a random value as a literal."""
         value = self.draw(call)
         return f"x'{value.hex()}'" if isinstance(value, bytes) else self._integer(value)
 
     # Times.
 
-    def find_now(self, values: Sequence[Value] | None) -> Iterator[tuple[Call, Argument, bool]]:
+    def find_now(self, values: Sequence[Value] | None) -> Iterator[tuple[SqlCall, Argument, bool]]:
         """Yield the arguments that mean the current time, and whether they also show its milliseconds.
 
         Without values, yield those that need none.
@@ -322,7 +322,7 @@ class _Freezer:
                     "write a text in single quotes, and the table's name before a column"
                 )
 
-    def show_milliseconds(self, call: Call) -> list[Edit]:
+    def show_milliseconds(self, call: SqlCall) -> list[Edit]:
         """Add the modifier that shows them, as the last one: some others have to be the first."""
         place = self.tokens[call.stop - 1].start
         return [Edit(place, place, ", 'subsec'")]

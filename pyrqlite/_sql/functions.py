@@ -119,7 +119,7 @@ class Argument:
 
 
 @dataclass(frozen=True)
-class Call:
+class SqlCall:
     """A call of a function that is not deterministic, between two token indexes. `name` is folded.
 
     `times` and `modifiers` are the arguments of a date function. `size` is that of a random blob, None if it is
@@ -155,7 +155,7 @@ _BEFORE_NAME = words("AS COLLATE INTO JOIN RECURSIVE SET TABLE UPDATE WITH")
 
 def find_calls(
     tokens: Sequence[Token], numbers: Mapping[int, int] | None = None, names: Sequence[int] = ()
-) -> Iterator[Call]:
+) -> Iterator[SqlCall]:
     """Yield the calls in these tokens in order; one inside another's arguments follows it.
 
     `numbers` gives the number of each placeholder by its start in the text. `names` is true at the indexes of
@@ -171,7 +171,7 @@ def find_calls(
         ):
             continue
         if name in CURRENT and token.kind is Kind.WORD:
-            yield Call(name, index, index + 1, Source.CLOCK)
+            yield SqlCall(name, index, index + 1, Source.CLOCK)
         elif index + 1 < len(tokens) and tokens[index + 1].text == "(":
             call = _call(tokens, numbers or {}, index, name)
             if call is not None:
@@ -180,14 +180,14 @@ def find_calls(
 
 def _call(
     tokens: Sequence[Token], numbers: Mapping[int, int], index: int, name: str
-) -> Call | None:
+) -> SqlCall | None:
     end = closing(tokens, index + 1)
     arguments = _arguments(tokens, index + 2, end)
     if name not in TIME_ARGUMENTS:
         if len(arguments) != (name == "randomblob") and name != "uuid7":
             return None  # SQLite refuses it
         size = _size(tokens[slice(*arguments[0])]) if name == "randomblob" else None
-        return Call(name, index, end + 1, _SOURCES[name], size=size)
+        return SqlCall(name, index, end + 1, _SOURCES[name], size=size)
     if name == "strftime" and not arguments:
         return None  # NULL, and not the time
     places = TIME_ARGUMENTS[name]
@@ -203,7 +203,7 @@ def _call(
         source |= Source.CLOCK
     if any(modifier.meaning() is not Meaning.OTHER for modifier in modifiers):
         source |= Source.ZONE
-    return Call(name, index, end + 1, source, times, modifiers) if source else None
+    return SqlCall(name, index, end + 1, source, times, modifiers) if source else None
 
 
 def _arguments(tokens: Sequence[Token], start: int, stop: int) -> list[tuple[int, int]]:

@@ -46,9 +46,9 @@ class AsyncioTransport:
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in options.headers.items())
-        self._idle: dict[Node, list[_Connection]] = {}
+        self._idle: dict[Node, list[_LoopConnection]] = {}
         self._limits = defaultdict[Node, ConnectionLimit](lambda: ConnectionLimit(MAX_CONNECTIONS))
-        self._connections: set[_Connection] = set()
+        self._connections: set[_LoopConnection] = set()
         self._closed = False
         self._thread_transports: set[InterruptibleTransport] = set()
 
@@ -119,7 +119,7 @@ class AsyncioTransport:
             self._thread_transports.discard(transport)
             transport.close()
 
-    def _take_idle(self, node: Node) -> _Connection | None:
+    def _take_idle(self, node: Node) -> _LoopConnection | None:
         """Return an idle connection that the node has not closed meanwhile, or None."""
         idle = self._idle.get(node)
         while idle:
@@ -129,7 +129,7 @@ class AsyncioTransport:
             connection.reset()
         return None
 
-    async def _connect(self, node: Node, request: Request) -> _Connection:
+    async def _connect(self, node: Node, request: Request) -> _LoopConnection:
         """Open a connection to the first of the node's addresses that accepts one."""
         failed = NotSent(f"{node.host} has no address")
         for address in await self._addresses(node, request):
@@ -148,9 +148,9 @@ class AsyncioTransport:
             return connection
         raise failed
 
-    async def _connect_to(self, address: str, node: Node, request: Request) -> _Connection:
+    async def _connect_to(self, address: str, node: Node, request: Request) -> _LoopConnection:
         loop = asyncio.get_running_loop()
-        connection = _Connection(loop, self._connections)
+        connection = _LoopConnection(loop, self._connections)
         context = self._ssl_context if node.scheme == "https" else None
         connecting = loop.create_connection(
             lambda: connection,
@@ -269,10 +269,10 @@ def _refuse(place: asyncio.Future[None], error: NotSent) -> None:
         place.set_exception(error)
 
 
-class _Connection(asyncio.Protocol):
+class _LoopConnection(asyncio.Protocol):
     """A connection to a node, which carries one request at a time."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, connections: set[_Connection]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, connections: set[_LoopConnection]) -> None:
         self._loop = loop
         self._connections = connections
         self._transport: asyncio.Transport | None = None

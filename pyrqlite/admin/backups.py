@@ -17,7 +17,7 @@ from pyrqlite._transaction.driver_tables import CREATE, VERSIONS, create
 from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow, Kind, Request, Response
 from pyrqlite.admin.checks import Check, DumpCheck, GzipCheck, SqliteCheck, check_complete
-from pyrqlite.admin.files import FileDownload, FileUpload, Progress, Source
+from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile
 from pyrqlite.admin.operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin
 from pyrqlite.errors import (
     DatabaseError,
@@ -134,7 +134,7 @@ def _drop_own_tables(session: Session, tables: Sequence[str], timeout: float | N
     session.database.clock.read(answer.results[2])
 
 
-def _check_loaded(response: Response, source: Source) -> None:
+def _check_loaded(response: Response, source: SourceFile) -> None:
     try:
         answer = wire.parse(response.body)
     except InternalError as error:
@@ -154,7 +154,7 @@ def _check_loaded(response: Response, source: Source) -> None:
             raise
 
 
-def _load_error(error: OutcomeUnknownError, source: Source) -> DatabaseError:
+def _load_error(error: OutcomeUnknownError, source: SourceFile) -> DatabaseError:
     """Return an error that says what may have happened to the database."""
     said = (error.body or "").strip()
     if said in _NOT_LOADED:

@@ -84,7 +84,7 @@ class FileUpload:
     `progress` is called before each piece is sent, so that an error in it ends the upload before it is complete.
     """
 
-    def __init__(self, source: Source, progress: Progress | None) -> None:
+    def __init__(self, source: SourceFile, progress: Progress | None) -> None:
         self.size = self.left = source.size
         self.source = source
         self._progress = progress
@@ -134,7 +134,7 @@ def _local_errors_raised() -> Iterator[None]:
 
 
 @dataclass(frozen=True)
-class Source:
+class SourceFile:
     """A file to load. If `is_one_transaction`, all of its SQL is applied or nothing."""
 
     file: BinaryIO
@@ -155,7 +155,7 @@ class Source:
 
 
 @contextmanager
-def open_source(file: File, *, check: bool = True) -> Iterator[Source]:
+def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
     """Open a file to load, and decompress it if needed. Raise ProgrammingError if it would do damage.
 
     If it is not a regular file, it is first copied to a temporary one, since its size must be known.
@@ -196,13 +196,13 @@ def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
         yield copy
 
 
-def _inspect(file: BinaryIO, name: str, *, check: bool) -> Source:
+def _inspect(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
     size = os.fstat(file.fileno()).st_size
     head = file.read(100)
     if not head:
         raise ProgrammingError(f"{name} is empty")
     if not is_sqlite(head):
-        return Source(file, name, size, False, check_script(file, name))
+        return SourceFile(file, name, size, False, check_script(file, name))
     wanted = database_size(head)
     if wanted is None or wanted > size:
         raise ProgrammingError(
@@ -212,7 +212,7 @@ def _inspect(file: BinaryIO, name: str, *, check: bool) -> Source:
         )
     if check:
         _check_sound(file.name, name)
-    return Source(file, name, size, True)
+    return SourceFile(file, name, size, True)
 
 
 def _check_no_journal(name: str) -> None:

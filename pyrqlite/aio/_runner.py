@@ -22,10 +22,10 @@ from pyrqlite._transport.io import (
 from pyrqlite.node import Node
 
 T = TypeVar("T")
-Sender = Callable[[Node, Request], Awaitable[Response]]
+AsyncSender = Callable[[Node, Request], Awaitable[Response]]
 
 
-async def run(flow: Flow[T], send: Sender) -> T:
+async def run(flow: Flow[T], send: AsyncSender) -> T:
     """Run a flow to its end and return its result. A cancellation ends the flow before it is raised."""
     try:
         step = next(flow)
@@ -49,7 +49,7 @@ async def run(flow: Flow[T], send: Sender) -> T:
         return stop.value  # type: ignore[no-any-return]
 
 
-async def _send_all(step: SendAll, send: Sender) -> list[SendResult]:
+async def _send_all(step: SendAll, send: AsyncSender) -> list[SendResult]:
     """Send all requests at once, return the results that came in time, and cancel the others."""
     tasks = [asyncio.create_task(_send_timed(one, send)) for one in step.sends]
     end = time.monotonic() + step.seconds
@@ -69,7 +69,7 @@ async def _send_all(step: SendAll, send: Sender) -> list[SendResult]:
     return found
 
 
-async def _send_timed(step: Send, send: Sender) -> SendResult:
+async def _send_timed(step: Send, send: AsyncSender) -> SendResult:
     began = time.monotonic()
     try:
         outcome: Response | TransportError = await send(step.node, step.request)

@@ -233,7 +233,7 @@ class AsyncConnection(BaseConnection[R]):
 
         Inside another transaction it is a savepoint.
         """
-        return _Transaction(self)
+        return _AsyncTransaction(self)
 
     def pipeline(self) -> AbstractAsyncContextManager[None]:
         """Return a block in which writes wait for the commit: they have no results, and their errors come then."""
@@ -272,7 +272,7 @@ class AsyncConnection(BaseConnection[R]):
 # first.
 
 
-class _Transaction(AbstractAsyncContextManager[None]):
+class _AsyncTransaction(AbstractAsyncContextManager[None]):
     """A transaction block."""
 
     _savepoint: str | None
