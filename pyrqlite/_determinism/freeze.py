@@ -102,7 +102,7 @@ def freeze(
         if argument.number is not None and argument.number in work.only_times:
             frozen[argument.number - 1] = work.now
         else:
-            edits.append(work.replace_now(argument))
+            edits.append(work.replace(argument, quote_text(work.now)))
             removed.update(work.placeholders_in(argument))
         edits += work.show_milliseconds(call) if shows_milliseconds else []
     edits += _keep_numbers(statement.placeholders, removed, {})
@@ -138,7 +138,7 @@ def freeze_rows(
         randoms = [edit._replace(text=f"?{added[edit.start]}") for edit in randoms]
     edits = work.implicit_values() + randoms + numbering
     for call, argument, shows_milliseconds in work.find_now(None):
-        edits.append(work.replace_now(argument))
+        edits.append(work.replace(argument, quote_text(work.now)))
         edits += work.show_milliseconds(call) if shows_milliseconds else []
     work.check_zones(None)
     text = splice(statement.text, edits + work.labels(edits))
@@ -208,11 +208,9 @@ class _Freezer:
         edits = []
         for call in self.calls.all:
             if call.name in CURRENT:
-                edits.append(
-                    self._replace_call(call, quote_text(self._timestamp[_CURRENT[call.name]]))
-                )
+                edits.append(self.replace(call, quote_text(self._timestamp[_CURRENT[call.name]])))
             elif call.source is Source.STATE:
-                edits.append(self._replace_call(call, self._state(call.name)))
+                edits.append(self.replace(call, self._state(call.name)))
             elif call.name in TIME_ARGUMENTS and not call.times:
                 place = self.tokens[call.stop - 1].start
                 comma = "" if self.tokens[call.stop - 2].text == "(" else ", "
@@ -232,8 +230,9 @@ class _Freezer:
             return f"({value}+0)"  # no bare integer: ORDER BY 1 means the first column
         return f"({value})" if value < 0 else str(value)
 
-    def _replace_call(self, call: SqlCall, text: str) -> Edit:
-        return Edit(self.tokens[call.start].start, self.tokens[call.stop - 1].end, text)
+    def replace(self, part: SqlCall | Argument, text: str) -> Edit:
+        """Put a text in place of a call or an argument."""
+        return Edit(self.tokens[part.start].start, self.tokens[part.stop - 1].end, text)
 
     # Random numbers.
 
@@ -244,7 +243,7 @@ class _Freezer:
         calls = [call for call in self.calls.all if call.source is Source.RANDOM]
         for call in calls:
             self._check_random(call)
-        return [self._replace_call(call, render(call)) for call in calls]
+        return [self.replace(call, render(call)) for call in calls]
 
     def _check_random(self, call: SqlCall) -> None:
         if call.name in EXTENSIONS:
@@ -326,11 +325,6 @@ class _Freezer:
         """Add the modifier that shows them, as the last one: some others have to be the first."""
         place = self.tokens[call.stop - 1].start
         return [Edit(place, place, ", 'subsec'")]
-
-    def replace_now(self, argument: Argument) -> Edit:
-        """Put the current time in place of an argument, such as 'now'."""
-        first, last = self.tokens[argument.start], self.tokens[argument.stop - 1]
-        return Edit(first.start, last.end, quote_text(self.now))
 
     def check_zones(self, values: Sequence[Value] | None) -> None:
         """Refuse time zones in what is replicated: each node has its own."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.select import keyword_at
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind, cached, closing, parse
 from pyrqlite._sql.tokens import Kind, Token, quote_text
@@ -42,7 +43,7 @@ def _edits(tokens: Sequence[Token], like: int) -> list[Edit]:
     end = _end_of_pattern(tokens, like + 1)
     signs = [(quote_text(sign), quote_text(other)) for sign, other in _SIGNS]
     edits = [Edit(tokens[like].start, tokens[like].end, "GLOB")]
-    if end < len(tokens) and tokens[end].keyword == "ESCAPE":
+    if keyword_at(tokens, end) == "ESCAPE":
         if end + 1 == len(tokens) or tokens[end + 1].kind is not Kind.STRING:
             raise NotSupportedError(
                 "with PRAGMA case_sensitive_like, ESCAPE needs a text such as '\\': write it into the statement"
@@ -82,7 +83,7 @@ def _end_of_pattern(tokens: Sequence[Token], index: int) -> int:
             index += 2
         if index < len(tokens) and tokens[index].text == "(":
             index = closing(tokens, index) + 1
-        if index < len(tokens) and tokens[index].keyword == "COLLATE":
+        if keyword_at(tokens, index) == "COLLATE":
             index += 2
         if index >= len(tokens) or tokens[index].text not in _OPERATORS:
             return min(index, len(tokens))

@@ -109,11 +109,9 @@ def requested_setting(statement: Statement) -> str | None:
 def own_setting(statement: Statement) -> tuple[str, bool] | None:
     """Return the name and value of a setting that the driver takes care of; None for other PRAGMAs."""
     name, value = pragma_name(statement), _argument(statement)
-    return (
-        None
-        if value is None or name not in _OWN
-        else (name, _integer(_SHOWN.get(value, value)) > 0)
-    )
+    if value is None or name not in _OWN:
+        return None
+    return name, _integer(_SHOWN.get(value, value)) > 0
 
 
 def reads_own_setting(statement: Statement) -> bool:
