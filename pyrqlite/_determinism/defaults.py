@@ -146,7 +146,7 @@ def _edits_of_update(statement: Statement, table: Table) -> list[Edit]:
 
 def _or_default(value: Sequence[Token], column: Column) -> list[Edit]:
     """Put the column's DEFAULT in place of a value that may be NULL."""
-    if len(value) == 1 and value[0].kind in (Kind.STRING, Kind.NUMBER, Kind.BLOB):
+    if not value or (len(value) == 1 and value[0].kind in (Kind.STRING, Kind.NUMBER, Kind.BLOB)):
         return []
     start, stop = value[0].start, value[-1].end
     return [Edit(start, start, "coalesce("), Edit(stop, stop, f", {_default(column)})")]

@@ -93,10 +93,13 @@ def parse_insert(statement: Statement) -> Insert | None:
         index = columns_end + 1
     source = query_verb(tokens, index)
     verb = keyword_at(tokens, source)
-    if verb not in ("SELECT", "VALUES") and (verb != "DEFAULT" or columns is not None):
+    is_default = (verb, keyword_at(tokens, source + 1), columns) == ("DEFAULT", "VALUES", None)
+    if verb not in ("SELECT", "VALUES") and not is_default:
         return None
     end, upsert, updates = _tail(tokens, source)
-    found = () if verb == "DEFAULT" else tuple(cores(tokens, source, end))
+    found = () if is_default else tuple(cores(tokens, source, end))
+    if found and found[-1].rows and found[-1].rows[-1][1] == len(tokens):
+        return None  # the last row is not closed
     is_plain = len(found) == 1 and found[0].rows and found[0].rows[-1][1] + 1 == end
     rows, query = (found[0].rows, ()) if is_plain else ((), found)
     return Insert(
@@ -150,6 +153,8 @@ def assignments(statement: Statement) -> Iterator[Assignment]:
         len(tokens),
     )
     for start, end in split_commas(tokens, first + 1, stop):
+        if start == end:
+            return  # SQLite refuses it
         equals = (closing(tokens, start) if tokens[start].text == "(" else start) + 1
         names = (fold(token.name) for token in tokens[start:equals] if token.text not in "(,)")
         yield Assignment(tuple(names), equals + 1, end)

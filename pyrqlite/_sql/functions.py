@@ -182,6 +182,8 @@ def _call(
     tokens: Sequence[Token], numbers: Mapping[int, int], index: int, name: str
 ) -> SqlCall | None:
     end = closing(tokens, index + 1)
+    if end == len(tokens):
+        return None  # it is not closed: SQLite refuses it
     arguments = _arguments(tokens, index + 2, end)
     if name not in TIME_ARGUMENTS:
         if len(arguments) != (name == "randomblob") and name != "uuid7":

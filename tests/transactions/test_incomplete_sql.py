@@ -1,0 +1,36 @@
+"""If a part of a statement is missing, the user gets the error of SQLite."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, DatabaseError
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+
+INCOMPLETE = [
+    "DELETE FROM t WHERE",
+    "DELETE FROM t WHERE a < datetime(",
+    "INSERT INTO dated DEFAULT",
+    "INSERT INTO dated (id) VALUES (1",
+    "REPLACE INTO dated VALUES (1, )",
+    "UPDATE OR REPLACE dated SET at =",
+    "UPDATE t SET",
+    "UPDATE t SET a = 1,",
+    "UPDATE t SET a = 1, WHERE id = 1",
+    "UPDATE t SET a = 1 WHERE",
+    "SELECT datetime('now',",
+]
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_the_error_is_that_of_sqlite(autocommit: bool, one: Connection) -> None:
+    one.executescript(
+        "CREATE TABLE dated (id INTEGER PRIMARY KEY, at NOT NULL DEFAULT CURRENT_TIME)"
+    )
+    one.autocommit = autocommit
+    for sql in INCOMPLETE:
+        with pytest.raises(DatabaseError, match=r"incomplete input|syntax error"):
+            one.execute(sql)
+        one.rollback()
