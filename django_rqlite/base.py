@@ -31,6 +31,7 @@ from django_rqlite.operations import DatabaseOperations
 from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode
 from django_rqlite.validation import DatabaseValidation
+from pyrqlite.row import RowFactory
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 
@@ -84,7 +85,7 @@ class Cursor(pyrqlite.Cursor):
 @lru_cache(maxsize=256)
 def _row_factory(
     description: tuple[tuple[Any, ...], ...] | None,
-) -> pyrqlite.RowFactory[Any] | None:
+) -> RowFactory[Any] | None:
     """Return what converts the values of rows as Django's SQLite backend does; None if nothing is converted."""
     found = [_converter(column[1]) for column in description or ()]
 

@@ -171,7 +171,7 @@ class BaseCursor(Generic[R]):
 
     def fetchone(self) -> Any:
         """Return the next row, or None after the last."""
-        rows = self._result()
+        rows = self._rows or self._result()
         if self._position >= len(rows):
             return None
         row = rows[self._position]

@@ -19,7 +19,6 @@ from pyrqlite._transport.io import (
     Sleep,
     TransportError,
     interrupt,
-    watched,
 )
 from pyrqlite.node import Node
 
@@ -41,8 +40,7 @@ def run(
             answer: Response | list[SendResult] | None = None
             try:
                 if isinstance(step, Send):
-                    request = watched(step, lambda flow: run(flow, send, sleep, send_all))
-                    answer = send(step.node, request)
+                    answer = send(step.node, _watched(step, send, sleep, send_all))
                 elif isinstance(step, Sleep):
                     sleep(step.seconds)
                 else:
@@ -56,6 +54,17 @@ def run(
                 step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
+
+
+def _watched(
+    step: Send, send: Sender, sleep: Callable[[float], None], send_all: AllSender | None
+) -> Request:
+    """Return the request of a step, with a `watch` that runs the step's flow."""
+    _, request, watch = step
+    if watch is None:
+        return request
+    # _replace() would take twice as long.
+    return Request(*request[:-1], watch=lambda: run(watch(), send, sleep, send_all))
 
 
 def send_in_threads(step: SendAll, send: Sender) -> list[SendResult]:

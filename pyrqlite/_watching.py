@@ -153,7 +153,7 @@ def _ask_node(session: Session, names: Iterable[str]) -> Mapping[str, int] | Non
     target, items = f"{QUERY}{_OPTIONS.read_query}", [versions.times_of([ANYTHING, *names])]
     flow = send_statements(session, target, items, _NODE_SECONDS, _OPTIONS.read_kind)
     try:
-        answer = run(flow, session.cluster.transport.send)
+        answer = run(flow, session.cluster.open_transport().send)
     except Error:
         return None
     [result] = answer.results

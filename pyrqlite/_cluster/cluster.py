@@ -32,6 +32,8 @@ class Cluster:
     """The known nodes, the transport to them, and the searches for a leader that run."""
 
     _lock: Any
+    # The blocking transport, after `open_transport`. Event loops have their own.
+    transport: Transport
 
     def __init__(self, options: Options) -> None:
         selector = make_selector(options.read_from)
@@ -52,7 +54,6 @@ class Cluster:
         self.log_values = options.log_values
         self._options = options
         with_lock(self)
-        self._transport: Transport | None = None
 
     @cached_property
     def retry(self) -> tenacity.Retrying:
@@ -92,17 +93,17 @@ class Cluster:
             raise ValueError(f"{node} is not https, as the nodes are that you named")
         return node
 
-    @cached_property
-    def transport(self) -> Transport:
-        """The blocking transport, opened when it is first used. Event loops have their own."""
-        with self._lock:  # several threads may be the first
-            self._transport = self._transport or _transport(self._options)
-            return self._transport
+    def open_transport(self) -> Transport:
+        """Return `transport`, which the first call opens."""
+        with self._lock:
+            if not hasattr(self, "transport"):
+                self.transport = _transport(self._options)
+            return self.transport
 
     def close(self) -> None:
         """Close the blocking transport."""
-        if self._transport is not None:
-            self._transport.close()
+        if hasattr(self, "transport"):
+            self.transport.close()
 
 
 def transport_options(options: Options) -> TransportOptions:

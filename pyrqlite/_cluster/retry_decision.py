@@ -101,7 +101,6 @@ _SAID = {
 _BETWEEN_NODES = re.compile(
     "^(not leader|leader not found|leadership lost|dial tcp|(read|write) |raft is already shutdown)"
 )
-_SHORT = 500  # such an answer has nothing else in it
 _STATUSES = {
     301: Failure.REDIRECTED,
     408: Failure.BROKEN,
@@ -118,10 +117,7 @@ def classify_response(
     If the request `is_forwarded`, the node may have passed it on to another one.
     """
     if response.status == 200:
-        body = response.body
-        if len(body) > _SHORT or b'"error"' not in body:
-            return None
-        said = request_error_text(body)
+        said = request_error_text(response.body)
         failure = (
             None if said is None else _failure_said(said, is_forwarded and not kind.repeatable)
         )

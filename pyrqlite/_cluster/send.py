@@ -50,6 +50,7 @@ logger = logging.getLogger("pyrqlite")
 # request: only that proves that they have not applied it.
 REDIRECT = "&redirect"
 _MOST_REDIRECTS = 10
+_SHORT = 500
 # If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
 _ELECTION_SECONDS = 4.0
 
@@ -79,7 +80,12 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         except TransportError as error:
             failed = classify_error(error)
         else:
-            found = classify_response(response, kind, is_forwarded=is_forwarded)
+            found = None
+            # The error of a complete call is a short answer, also with the status 200.
+            if response.status != 200 or (
+                len(response.body) <= _SHORT and b'"error"' in response.body
+            ):
+                found = classify_response(response, kind, is_forwarded=is_forwarded)
             if found is None:
                 nodes.mark_alive(response.node)
                 if nodes.leader is None and kind.led and REDIRECT in sent.target:

@@ -125,7 +125,7 @@ def acquire(options: Options, *, for_loop: bool = False) -> Database:
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
         if not for_loop or options.is_embedded:
-            database.cluster.transport  # noqa: B018  (opened here, so that it fails here)
+            database.cluster.open_transport()
     except BaseException:
         release(options, database)
         raise

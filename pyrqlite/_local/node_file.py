@@ -96,7 +96,7 @@ class NodeFile:
         try:
             return self.columns[query.original.text]
         except KeyError:
-            return self._run(lambda connection: self._find_columns(connection, query), opens=True)
+            return self._run(self._find_columns, query, opens=True)
 
     def read(
         self, query: Query, columns: Columns, known: Known, names: Names | None = None
@@ -105,17 +105,27 @@ class NodeFile:
 
         For a transaction, `names` are those of the query.
         """
-
-        def work(connection: sqlite3.Connection) -> FileRows | None:
-            if self.columns.get(query.original.text) is not columns:
-                return None  # another thread has opened the file again, perhaps with a new schema
-            if names is None:
-                return FileRows(columns, self._rows(connection, query))
-            return self._read_in(connection, query, columns, names)
-
-        found = self._run(work, known)
+        found = self._run(self._read, query, columns, known, names)
         self.answers += found is not None
         return found
+
+    def _read(
+        self,
+        connection: sqlite3.Connection,
+        query: Query,
+        columns: Columns,
+        known: Known,
+        names: Names | None,
+    ) -> FileRows | None:
+        if self._seen.time < known.time or self._seen.database != known.database:
+            self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).fetchone())
+            if self._seen.time < known.time or self._seen.database != known.database:
+                return None
+        if self.columns.get(query.original.text) is not columns:
+            return None  # another thread has opened the file again, perhaps with a new schema
+        if names is None:
+            return FileRows(columns, self._rows(connection, query))
+        return self._read_in(connection, query, columns, names)
 
     def _read_in(
         self, connection: sqlite3.Connection, query: Query, columns: Columns, names: Names
@@ -149,13 +159,9 @@ class NodeFile:
         return self._run(lambda connection: dict(_execute(connection, versions.times_of([*names]))))
 
     def _run(
-        self,
-        work: Callable[[sqlite3.Connection], T | None],
-        known: Known | None = None,
-        *,
-        opens: bool = False,
+        self, work: Callable[..., T | None], *arguments: object, opens: bool = False
     ) -> T | None:
-        """Return what `work` returns for the connection; None if there is none, or if it is older than `known`.
+        """Return `work(connection, *arguments)`; None if there is no connection.
 
         After any error the file is closed, and not opened again for 50 ms.
         """
@@ -165,11 +171,8 @@ class NodeFile:
                     if not opens or not self.users or monotonic() < self._retry_at:
                         return None
                     self._open()
-                assert self._connection is not None
                 self._until = monotonic() + _MOST_SECONDS
-                result = None
-                if known is None or self._has_reached(self._connection, known):
-                    result = work(self._connection)
+                result = work(self._connection, *arguments)
                 if self._files() != self._identity:
                     raise OSError("the node was restarted")
             except (sqlite3.Error, OSError):
@@ -180,11 +183,6 @@ class NodeFile:
                 self.close()
                 raise
             return result
-
-    def _has_reached(self, connection: sqlite3.Connection, known: Known) -> bool:
-        if self._seen.time < known.time or self._seen.database != known.database:
-            self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).fetchone())
-        return self._seen.time >= known.time and self._seen.database == known.database
 
     def _open(self) -> None:
         check_access(self.path)

@@ -16,7 +16,14 @@ from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema,
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokens import Token, quote_name
-from pyrqlite._transaction.clauses import Cells, Operand, clauses_of, has_query, shows_rowid
+from pyrqlite._transaction.clauses import (
+    Cells,
+    Clauses,
+    Operand,
+    clauses_of,
+    has_query,
+    shows_rowid,
+)
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.
@@ -120,6 +127,29 @@ def predict(
     `is_reserved` says that the keys of new rows are reserved; `is_changed` that the transaction's own writes may
     have changed which rows the statement finds.
     """
+    target = _target(statement, schema)
+    if target is None or target.name in own.unknown:
+        return None
+    work = _Predictor(statement, values, schema, target, own)
+    try:
+        return work.insert(is_reserved) if statement.verb == "INSERT" else work.change(is_changed)
+    except _UncertainError:
+        return None
+
+
+class _Target(NamedTuple):
+    """The table of a write and its folded name; the index of WHERE, and the `keys` if it asks for nothing else."""
+
+    table: Table
+    name: str
+    clauses: Clauses
+    where: int | None = None
+    keys: Sequence[Operand] = ()
+
+
+@cached_by_schema
+def _target(statement: Statement, schema: Schema) -> _Target | None:
+    """Return what a write changes; None if it cannot be predicted for any values."""
     table = written_table(statement, schema)
     if (
         table is None
@@ -129,15 +159,25 @@ def predict(
         or table.text.generated
         or table.text.resolves_conflicts
         or any(trigger.text.event == statement.verb for trigger in table.triggers)
-        or fold(table.name) in own.unknown
         or (statement.verb != "DELETE" and any(each.can_refuse_values for each in table.indexes))
     ):
         return None
-    work = _Predictor(statement, values, schema, table, own)
-    try:
-        return work.insert(is_reserved) if statement.verb == "INSERT" else work.change(is_changed)
-    except _UncertainError:
+    name, clauses = fold(table.name), clauses_of(statement, schema, table)
+    if statement.verb == "INSERT":
+        return _Target(table, name, clauses)
+    tokens, where = statement.tokens, statement.find("WHERE")
+    start = 2 if statement.verb == "UPDATE" else 3
+    if (
+        statement.returning is not None
+        or has_query(tokens)
+        or statement.find("FROM", "LIMIT", "ORDER", "INDEXED", start=start) is not None
+        or fold(tokens[start - 1].name) != name
+        or (len(tokens) > start and tokens[start].keyword not in ("SET", "WHERE"))
+    ):
         return None
+    found = None if where is None else clauses.only_equality(where + 1, {name})
+    keys = found.operands if found is not None and found.column is table.rowid_column else ()
+    return _Target(table, name, clauses, where, keys)
 
 
 def predict_many(
@@ -271,15 +311,14 @@ class _Predictor:
         statement: Statement,
         values: Sequence[Value],
         schema: Schema,
-        table: Table,
+        target: _Target,
         own: OwnRows,
     ) -> None:
         self.statement, self.values = statement, values
-        self.schema, self.table, self.own = schema, table, own
-        self.name = fold(table.name)
-        self.quoted = quote_name(table.name)
-        self.key = table.rowid_column
-        self.clauses = clauses_of(statement, schema, table)
+        self.schema, self.own = schema, own
+        self.table, self.name, self.clauses, self.where, self.keys = target
+        self.quoted = quote_name(self.table.name)
+        self.key = self.table.rowid_column
         # Conditions: if a row meets one, the write fails.
         self.obstacles: list[str] = []
         self.asked: list[Value] = []
@@ -309,19 +348,9 @@ class _Predictor:
 
     def change(self, is_changed: bool) -> Prediction:
         """Predict an UPDATE or DELETE."""
-        statement, tokens = self.statement, self.statement.tokens
-        where = statement.find("WHERE")
-        start = 2 if statement.verb == "UPDATE" else 3
-        if (
-            statement.returning is not None
-            or has_query(tokens)
-            or statement.find("FROM", "LIMIT", "ORDER", "INDEXED", start=start) is not None
-            or fold(tokens[start - 1].name) != self.name
-            or (len(tokens) > start and tokens[start].keyword not in ("SET", "WHERE"))
-            or self.name in self.own.reduced
-        ):
+        if self.name in self.own.reduced:
             raise _UncertainError
-        keys = None if where is None else self._only_keys(where + 1)
+        statement, where, keys = self.statement, self.where, self._only_keys()
         unique: list[UniqueRow] = []
         if statement.verb == "UPDATE":
             unique = self._changes(keys)
@@ -364,12 +393,9 @@ class _Predictor:
                 end = token.end
         return "".join([*pieces, self.statement.text[end:]]), values
 
-    def _only_keys(self, start: int) -> list[int] | None:
-        """Return the keys that a WHERE clause asks for; None if there is any other condition."""
-        found = self.clauses.only_equality(start, {self.name})
-        if found is None or self.key is None or found.column is not self.key:
-            return None
-        keys = [operand.value(self.values) for operand in found.operands]
+    def _only_keys(self) -> list[int] | None:
+        """Return the keys that the WHERE clause asks for; None if there is any other condition."""
+        keys = [operand.value(self.values) for operand in self.keys]
         return [key for key in keys if type(key) is int] if {*map(type, keys)} == {int} else None
 
     # What may make a write fail

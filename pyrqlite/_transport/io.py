@@ -120,14 +120,6 @@ class Send(NamedTuple):
     watch: Callable[[], Generator[Any, Any, bool]] | None = None
 
 
-def watched(step: Send, run: Callable[[Flow[bool]], Any]) -> Request:
-    """Return the request of a step, with a `watch` that runs the step's flow by `run`."""
-    make, request = step.watch, step.request
-    if make is None:
-        return request
-    return Request(*request[:-1], watch=lambda: run(make()))  # half the price of _replace()
-
-
 class Sleep(NamedTuple):
     """Wait for so many seconds."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import math
 import select
 import socket
 import ssl
@@ -19,6 +20,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import HTTPError
 from urllib3.util.wait import wait_for_read
 
+from pyrqlite import _transport
 from pyrqlite._forks import with_lock
 from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, next_probe_delay, reason
 from pyrqlite._transport.http1 import (
@@ -73,7 +75,7 @@ class _Connection:
     def send(self, request: Request) -> ParsedResponse:
         """Send a request and return the response; raises OSError, HTTPException or InvalidResponse."""
         timeout, watch = request.timeout, request.watch
-        pause = timeout if watch is None else next_probe_delay(0.0, timeout)
+        pause = timeout if watch is None else min(_transport.FIRST_PROBE, timeout or math.inf)
         self._set_timeout(pause)
         self._write(request, pause)
         if request.download is not None:

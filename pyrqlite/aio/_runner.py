@@ -17,7 +17,6 @@ from pyrqlite._transport.io import (
     Sleep,
     TransportError,
     interrupt,
-    watched,
 )
 from pyrqlite.node import Node
 
@@ -33,7 +32,7 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
             answer: Response | list[SendResult] | None = None
             try:
                 if isinstance(step, Send):
-                    answer = await send(step.node, watched(step, lambda flow: run(flow, send)))
+                    answer = await send(step.node, _watched(step, send))
                 elif isinstance(step, Sleep):
                     await asyncio.sleep(step.seconds)
                 else:
@@ -47,6 +46,12 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
                 step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
+
+
+def _watched(step: Send, send: AsyncSender) -> Request:
+    """Return the request of a step, with a `watch` that runs the step's flow."""
+    _, request, watch = step
+    return request if watch is None else Request(*request[:-1], watch=lambda: run(watch(), send))
 
 
 async def _send_all(step: SendAll, send: AsyncSender) -> list[SendResult]:
