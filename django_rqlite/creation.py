@@ -61,7 +61,8 @@ class DatabaseCreation(BaseDatabaseCreation):
         test = {**settings_dict, **dict.fromkeys(_SERVER, ""), "NAME": self._get_test_db_name()}
         if _locations(settings_dict) & _locations(test):
             raise ImproperlyConfigured(
-                f"DATABASES[{self.connection.alias!r}]: TEST NAME is the real database; the tests would delete it"
+                f"DATABASES[{self.connection.alias!r}]: TEST NAME is the real database; "
+                "the tests would delete it. Leave it out"
             )
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:

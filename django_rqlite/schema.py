@@ -133,7 +133,8 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
                 cursor.execute(f"SELECT EXISTS (SELECT 1 FROM {child} WHERE {column} IS NOT NULL)")
                 if cursor.fetchone()[0]:
                     raise IntegrityError(
-                        f"the table {table!r} cannot be deleted: rows of {key.child!r} refer to it"
+                        f"the table {table!r} cannot be deleted: rows of {key.child!r} refer to it; "
+                        "delete them first"
                     )
 
     def _run(self, statements: Iterable[str]) -> None:

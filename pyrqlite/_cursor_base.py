@@ -183,7 +183,7 @@ class BaseCursor(Generic[R]):
         rows = self._result()
         wanted = self.arraysize if size is None else size
         if wanted < 0:
-            raise ProgrammingError(f"fetchmany cannot fetch {wanted} rows")
+            raise ProgrammingError(f"fetchmany cannot fetch {wanted} rows: pass 0 or more")
         found = list(rows[self._position : self._position + wanted])
         self._position += len(found)
         return self._make_rows(found)

@@ -36,7 +36,9 @@ def find_rqlited() -> Path | None:
     named = os.environ.get("RQLITED_PATH")
     found = shutil.which(named or "rqlited")
     if named and found is None:
-        raise InterfaceError(f"RQLITED_PATH={named!r} is not an executable file")
+        raise InterfaceError(
+            f"RQLITED_PATH={named!r} is not an executable file: set it to the path of rqlited"
+        )
     return Path(found).resolve() if found else None
 
 

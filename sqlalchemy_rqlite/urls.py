@@ -53,7 +53,7 @@ def _from_query(url: URL) -> Iterator[tuple[str, Any]]:
         if key == "host":
             yield key, [value] if isinstance(value, str) else list(value)
         elif not isinstance(value, str):
-            raise exc.ArgumentError(f"the option {key} is given twice in the URL")
+            raise exc.ArgumentError(f"the option {key} is given twice in the URL: leave one out")
         elif key == "scheme":
             yield key, value
         else:

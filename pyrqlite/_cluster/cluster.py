@@ -139,7 +139,7 @@ def _headers(options: Options) -> dict[str, str]:
     if options.user is not None:
         if ":" in options.user:
             raise InterfaceError(
-                "a user name with a colon cannot be sent by HTTP basic authentication"
+                "a user name with a colon cannot be sent by HTTP basic authentication: choose another name"
             )
         pair = f"{options.user}:{options.password or ''}".encode()
         headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"

@@ -266,7 +266,9 @@ class _Failover:
         limit = self._cluster.max_redirects
         if limit is not None and self._redirects > limit:
             if self._kind is not Kind.READ:
-                error = OperationalError(f"{node} redirected more than {limit} times")
+                error = OperationalError(
+                    f"{node} redirected more than {limit} times: raise max_redirects"
+                )
                 raise self._with_attempts(error)
             return self._forward_by(node)
         location = response.headers.get("location", "") or ""

@@ -154,7 +154,7 @@ class _Finder:
                 yield Cause(
                     ("default", fold(table.name), fold(column.name)),
                     f"a NULL for {table.name}.{column.name} would be replaced by its DEFAULT, which differs on "
-                    "every node",
+                    "every node: give the column a value",
                 )
 
     def _of_order(self) -> Iterator[Cause]:

@@ -88,7 +88,9 @@ def _execute_other(session: Session, prepared: Prepared, options: CallOptions) -
     if kind is StatementKind.EMPTY:
         return Outcome()
     if options.queue:
-        raise ProgrammingError("only INSERT, REPLACE, UPDATE and DELETE can be queued")
+        raise ProgrammingError(
+            "only INSERT, REPLACE, UPDATE and DELETE can be queued: leave out `queue`"
+        )
     if kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.TRANSACTION:
         raise ProgrammingError(
             f"PRAGMA {pragma_name(statement)} is for a transaction, and none is open: begin one first"
@@ -187,10 +189,10 @@ def execute_script(session: Session, script: str, options: CallOptions) -> Flow[
             continue
         if statement.kind is StatementKind.CONTROL:
             raise NotSupportedError(
-                f"{statement.verb} cannot be part of a script, which is one transaction"
+                f"{statement.verb} cannot be part of a script, which is one transaction: execute it alone"
             )
         if statement.placeholders.count:
-            raise ProgrammingError("a script takes no parameters")
+            raise ProgrammingError("a script takes no parameters: use execute() for each statement")
         if statement.verb == "VACUUM":
             raise NotSupportedError(
                 "VACUUM cannot be part of a script, which is one transaction: execute it alone"

@@ -206,7 +206,9 @@ def read_rows(
             database.widths.put(text, wrong.width)
         except TooManyTerms:
             packs = False
-    raise InternalError("the columns of a query changed with every attempt to read it")
+    raise InternalError(
+        "the columns of a query changed with every attempt to read it: run it again"
+    )
 
 
 def read_plain(

@@ -167,7 +167,8 @@ def returned(result: Result, packed: PackedReturning | None) -> Outcome:
     """Return the rows of a RETURNING."""
     if result.columns is None:
         raise NotSupportedError(
-            "the statement was applied, but this server does not show the rows of its RETURNING"
+            "the statement was applied, but this server does not show the rows of its RETURNING: "
+            "read them by a SELECT"
         )
     if packed is None:
         columns = list(zip(result.columns, result.types, strict=True))

@@ -311,7 +311,7 @@ def _quoted(path: str) -> str:
 def check_access(path: str) -> None:
     """Raise InterfaceError if this process could make files that the node cannot write to."""
     if not hasattr(os, "geteuid"):
-        raise InterfaceError("local needs Linux, macOS or another Unix")
+        raise InterfaceError("local needs Linux, macOS or another Unix: leave the option out")
     try:
         owner = os.stat(path).st_uid
     except OSError:

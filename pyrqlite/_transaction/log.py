@@ -257,7 +257,8 @@ class Log:
         """Raise OperationalError if the transaction was rolled back while a statement of it ran."""
         if self.dropped:
             raise OperationalError(
-                "the transaction was rolled back, by another task, while this statement ran: it has no effect"
+                "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
+                "Open a connection for each task"
             )
 
     def change_in(self, results: Sequence[Result]) -> SerializationError | None:

@@ -51,7 +51,7 @@ class TransportOptions:
     def __post_init__(self) -> None:
         for name, value in self.headers.items():
             if "\r" in value or "\n" in value:
-                raise InterfaceError(f"the header {name} has a line break in its value")
+                raise InterfaceError(f"the header {name} has a line break in its value: remove it")
 
     def connect_seconds(self, request: Request) -> float | None:
         """Return how long to wait for a connection for this request."""

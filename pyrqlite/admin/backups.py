@@ -53,7 +53,7 @@ class BackupFormat:
         if self.fmt not in _FORMS:
             raise InterfaceError(f"fmt={self.fmt!r} is not one of {', '.join(_FORMS)}")
         if self.vacuum and self.fmt != "binary":
-            raise InterfaceError("only binary backups can be vacuumed")
+            raise InterfaceError("only binary backups can be vacuumed: use fmt='binary'")
         if self.tables and self.fmt != "sql":
             raise InterfaceError(
                 "only a backup as SQL can be limited to some tables: use fmt='sql'"
@@ -62,7 +62,9 @@ class BackupFormat:
             raise InterfaceError("`tables` must be a list of names")
         for table in self.tables:
             if not table.strip() or "," in table or table != table.strip():
-                raise InterfaceError(f"the server does not accept the table name {table!r}")
+                raise InterfaceError(
+                    f"the server does not accept the table name {table!r}: back up all tables"
+                )
 
     @property
     def target(self) -> str:
@@ -177,7 +179,9 @@ def _load_error(error: OutcomeUnknownError, source: SourceFile) -> DatabaseError
 def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | None) -> Flow[None]:
     """Replace the database of a single node without using the log."""
     if not upload.source.is_database:
-        raise ProgrammingError(f"{upload.source.name} is not a SQLite file: boot() takes no other")
+        raise ProgrammingError(
+            f"{upload.source.name} is not a SQLite file: boot() takes no other; use load() for SQL"
+        )
     if at is None and len(session.options.nodes()) > 1:
         raise InterfaceError("several nodes are known: say which one to boot with `node`")
     timeout = call_timeout(session, timeout)
@@ -210,7 +214,8 @@ def _boot_error(error: OperationalError) -> OperationalError:
         OperationalError(f"{error.node} {reason}; nothing was applied")
         if reason is not None
         else OutcomeUnknownError(
-            f"{error.node} failed while it loaded the database ({said}): it may have the old or the new one"
+            f"{error.node} failed while it loaded the database ({said}): it may have the old or the new one. "
+            "Look at the data"
         )
     )
     return with_origin(error, clearer)

@@ -56,7 +56,8 @@ class FileDownload:
     def _go_back(self) -> None:
         if not self._file.seekable():
             raise OperationalError(
-                f"the backup was cut after {self.done:,} bytes, and the file cannot go back to its start"
+                f"the backup was cut after {self.done:,} bytes, and the file cannot go back to its start: "
+                "back up again"
             )
         self._file.seek(self._start or 0)
         self._file.truncate()
@@ -104,7 +105,7 @@ class FileUpload:
             piece = self.source.file.read(min(most, self.left))
             if not piece or (len(piece) == self.left and self.source.state() != self._state):
                 raise OperationalError(
-                    f"{self.source.name} was changed while it was read: nothing was applied"
+                    f"{self.source.name} was changed while it was read: nothing was applied; load it again"
                 )
         self.left -= len(piece)
         return piece

@@ -124,7 +124,9 @@ def snapshot(
 ) -> Flow[bool]:
     """Make a node take a snapshot; return False if its log has nothing new."""
     if trailing_logs < 0:
-        raise InterfaceError(f"trailing_logs={trailing_logs} is not a number of log entries")
+        raise InterfaceError(
+            f"trailing_logs={trailing_logs} is not a number of log entries: pass 0 or more"
+        )
     target = f"/snapshot?trailing_logs={trailing_logs}"
     request = Request("POST", target, None, Kind.ADMIN, call_timeout(session, timeout))
     try:
@@ -191,7 +193,9 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
     if node is None:
         raise InterfaceError(f"`translate_address` leaves out {at!r}")
     if node.scheme == "http" and session.options.is_secure:
-        raise InterfaceError(f"{node} has no TLS, unlike the cluster: nothing is sent there")
+        raise InterfaceError(
+            f"{node} has no TLS, unlike the cluster: nothing is sent there; write https://"
+        )
     return node
 
 
