@@ -7,6 +7,7 @@ release = metadata.version("pyrqlite")
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinxcontrib.mermaid"]
 myst_heading_anchors = 3
 myst_fence_as_directive = ["mermaid"]
+smartquotes = False  # a search for the text of an error has to find it
 html_theme = "furo"
 html_theme_options = {
     "source_repository": "https://github.com/rqlite/pyrqlite",
