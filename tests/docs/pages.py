@@ -7,7 +7,7 @@ What a block is for can be read from the page itself:
 - `sh` is run. A server runs until the end of the page, or until another one takes its port.
 - `text` directly after that is what was printed.
 - `python` without a file is run; all of these blocks are one program.
-- `bash` is not run, since it installs something or needs other machines; but `python -m pyrqlite cluster` in it
+- `bash` is left to test_commands.py, which runs it or says why not; but `python -m pyrqlite cluster` in it
   starts three nodes.
 - If the paragraph before a block says "kill the leader", the leader is killed.
 
@@ -26,11 +26,12 @@ import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from textwrap import dedent
 
 from pyrqlite.local_cluster import LocalCluster, find_rqlited
 from tests.rqlited import free_port, wait_until
 
-_BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+_BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
 _FILE = re.compile(r"`([\w./-]+\.\w+)`")
 _CLUSTER = "python -m pyrqlite cluster"
 _SERVER = re.compile(r"(uvicorn|rqlited|python manage.py runserver|python -m rqlite_embedded) ")
@@ -66,7 +67,7 @@ def steps(page: Path) -> list[Step]:
     """Return the blocks of a page."""
     texts = _BLOCK.split(page.read_text(encoding="utf-8"))
     return [
-        Step(" ".join(before.rstrip().rpartition("\n\n")[2].split()), language, text)
+        Step(" ".join(before.rstrip().rpartition("\n\n")[2].split()), language, dedent(text))
         for before, language, text in zip(texts[::3], texts[1::3], texts[2::3], strict=False)
     ]
 
@@ -82,6 +83,7 @@ class Reader:
     namespace: dict[str, object] = field(default_factory=lambda: {"__name__": "__example__"})
     cluster: LocalCluster | None = None
     printed: str | None = None
+    stdin: int | None = None
 
     def follow(self, step: Step) -> None:
         """Do what one block asks for."""
@@ -129,7 +131,7 @@ class Reader:
 
     def _run(self, commands: str) -> None:
         if not _SERVER.match(commands):
-            self._execute(["bash", "-e", "-c", commands])
+            self._execute(["bash", "-e", "-o", "pipefail", "-c", commands])
             return
         port = next(iter(re.findall(r"\b\d{4,5}\b", commands)))
         if port in self.servers:
@@ -153,6 +155,7 @@ class Reader:
             command,
             cwd=self.folder,
             env=_environment(),
+            stdin=self.stdin,
             capture_output=True,
             text=True,
             timeout=120,

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import urllib.request
+
 import pytest
 
 import pyrqlite
-from tests.programs.conftest import Program
+from tests.docs.pages import steps
+from tests.programs.conftest import PAGE, PATIENCE, Program
+from tests.rqlited import free_port
 
 pytest.importorskip("mlflow")
 PROGRAM = "MLflow"
@@ -28,3 +33,16 @@ def test_runs(program: Program) -> None:
         found = dict(connection.execute(LOGGED).fetchall())
     assert found["first"] == found["second"] == 50
     assert found["third"] >= third.output.count("step")
+
+
+def test_server(program: Program) -> None:
+    program.start().finish()
+    [command] = [step.text.strip() for step in steps(PAGE) if step.text.startswith("mlflow server")]
+    port = free_port()
+    command = command.replace("4001", program.url.rpartition(":")[2])
+    program.start(f"--port {port} --workers 1", command=command).wait_for("Uvicorn running")
+    url = f"http://127.0.0.1:{port}/api/2.0/mlflow/experiments/search?max_results=9"
+    with urllib.request.urlopen(url, timeout=PATIENCE) as response:
+        shown = {(each["name"],) for each in json.load(response)["experiments"]}
+    with pyrqlite.connect(program.url) as connection:
+        assert shown == {*connection.execute("SELECT name FROM experiments")}

@@ -1,0 +1,214 @@
+"""The shell commands that test_examples.py does not follow, and the proof that no block is left out."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from configparser import ConfigParser
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite.admin import verify
+from pyrqlite.local_cluster import LocalCluster
+from tests.docs.examples import blocks
+from tests.docs.pages import Reader, Step, reader, steps
+from tests.docs.test_examples import CLUSTER_TASKS, PAGES, PROGRAMS, ROOT, TASKS
+from tests.rqlited import wait_until
+
+ALL_PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+
+# How a command begins, and why no test runs it.
+NOT_RUN = {
+    "docker compose ": "needs Docker; test_cluster_pages.py starts the nodes of the file",
+    "kubectl ": "needs Kubernetes; test_cluster_pages.py checks the file",
+    "sudo systemctl ": "needs root and systemd; test_cluster_pages.py starts the nodes of the unit",
+    "sudo install ": "needs root",
+    "curl -L https://github.com/": "needs the internet",
+    "pip install ": "needs the internet; test_extras_exist checks the names",
+    "pip uninstall ": "would change the environment of the tests",
+    "python3 -m venv ": "the environment would stay empty without pip install",
+    "source .venv/bin/activate": "needs that environment",
+    "mkdir site && ": "each test has its own folder",
+    "mkdir notes && ": "each test has its own folder",
+    "make demo ": "installs packages; test_example_programs.py runs the demo",
+    "make test ": "would run itself",
+}
+# How a command begins, and what runs it.
+RUN_ELSEWHERE = {
+    "python -m pyrqlite cluster": "tests/integration/test_local_cluster.py",
+    "harlequin ": "test_harlequin",
+    "curl -X DELETE http://host1": "test_repair",
+    "curl -X POST http://host1": "test_repair",
+    "curl -X POST 'http://host1": "test_repair",
+    "rqlited -raft-non-voter ": "test_read_only_node",
+    "python agent.py": "tests/programs",
+    "python shop.py tea": "tests/programs",
+    "python study.py": "tests/programs",
+    "python train.py first": "tests/programs",
+    "mlflow server ": "tests/programs",
+    "celery --app tasks worker": "tests/programs",
+    "python manage.py db_worker": "tests/programs",
+    "python load.py ": "tests/programs",
+}
+# Each block that is not shell, Python or compared output: its page, its language, and what is done with it.
+OTHER_BLOCKS = [
+    ("administration.md", "text", "not run: an example of an error"),
+    ("architecture.md", "mermaid", "test_architecture.py"),
+    ("architecture.md", "py", "not run: one line from inside a generator"),
+    ("backup-and-restore.md", "console", "not run: needs cron"),
+    ("cluster.md", "py", "test_examples_that_need_more"),
+    ("docker-compose.md", "yaml", "test_cluster_pages.py"),
+    ("first-steps.md", "py", "test_examples_that_need_more"),
+    ("kubernetes.md", "yaml", "test_cluster_pages.py"),
+    ("local-reads.md", "yaml", "not run: needs Docker"),
+    ("local-reads.md", "yaml", "not run: needs Kubernetes"),
+    ("logs-and-traces.md", "text", "not run: an example of a log"),
+    ("replicas.md", "text", "not run: an example of a report"),
+    ("three-nodes.md", "ini", "test_cluster_pages.py"),
+    ("three-nodes.md", "text", "not run: an example of output"),
+    ("tls-and-users.md", "json", "test_cluster_pages.py"),
+]
+
+
+def commands(page: Path) -> list[str]:
+    """Return the shell commands of a page, without the `sh` blocks that a Reader follows."""
+    languages = ["bash"] if page in (*TASKS, PROGRAMS) else ["bash", "sh"]
+    text = "".join(step.text for step in steps(page) if step.language in languages)
+    return [line for line in text.replace("\\\n", "").splitlines() if line and line[0] != "#"]
+
+
+def unlisted_commands(page: Path) -> list[str]:
+    return [line for line in commands(page) if not line.startswith((*NOT_RUN, *RUN_ELSEWHERE))]
+
+
+def test_no_block_is_left_out() -> None:
+    assert {*ALL_PAGES} == {*PAGES, *TASKS, PROGRAMS}
+    others = []
+    for page in ALL_PAGES:
+        text = page.read_text(encoding="utf-8")
+        languages = [step.language for step in steps(page)]
+        fences = re.findall(r"^[ >]*(?:```|~~~)(.*)", text, re.MULTILINE)[::2]
+        directives = ("{toctree}", "{include}", "{eval-rst}")
+        assert [fence for fence in fences if not fence.startswith(directives)] == languages, page
+        if page in PAGES:
+            assert len(blocks(page)) == languages.count("python"), page
+        elif page in TASKS and page not in CLUSTER_TASKS:  # it is followed only up to such a step
+            assert not any(step.needs_rqlited for step in steps(page)), page
+        for before, language in zip(["", *languages], languages, strict=False):
+            is_compared = page not in PAGES and (before, language) == ("sh", "text")
+            if language not in ("python", "sh", "bash") and not is_compared:
+                others.append((page.name, language))
+    assert sorted(others) == [(page, language) for page, language, _ in OTHER_BLOCKS]
+
+
+def test_listed_commands_exist() -> None:
+    lines = [line for page in ALL_PAGES for line in commands(page)]
+    for start in (*NOT_RUN, *RUN_ELSEWHERE):
+        assert any(line.startswith(start) for line in lines), start
+
+
+def test_extras_exist() -> None:
+    config = ConfigParser()
+    config.read(ROOT / "setup.cfg")
+    for page in ALL_PAGES:
+        for extras in re.findall(r"pyrqlite\[(.*?)\]", page.read_text(encoding="utf-8")):
+            assert {*extras.split(",")} <= {*config["options.extras_require"]}, page
+
+
+@pytest.fixture
+def follower(tmp_path: Path) -> Iterator[Reader]:
+    """A reader at a terminal, who confirms the first question."""
+    if sys.platform == "win32":
+        pytest.skip("the pages' commands are for a POSIX shell")
+    with reader(tmp_path) as follower:
+        keyboard, follower.stdin = os.openpty()
+        follower.stack.callback(os.close, keyboard)
+        follower.stack.callback(os.close, follower.stdin)
+        os.write(keyboard, b"y\n")
+        yield follower
+
+
+def start_cluster(follower: Reader, size: int) -> LocalCluster:
+    follower.start_cluster(size)
+    assert follower.cluster is not None
+    with closing(pyrqlite.connect(follower.cluster.url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY)")
+    return follower.cluster
+
+
+def run(follower: Reader, command: str) -> None:
+    """Run a command, with this machine in place of the first node's."""
+    if shutil.which("less") is None:
+        command = command.replace("| less", "| cat")
+    follower.follow(Step("", "sh", re.sub(r"\b(10\.0\.0\.1|host1)\b", "127.0.0.1", command)))
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    "page", [page for page in ALL_PAGES if unlisted_commands(page)], ids=lambda page: page.name
+)
+def test_commands_run(page: Path, follower: Reader) -> None:
+    """A command that is in none of the lists has to succeed."""
+    lines = unlisted_commands(page)
+    if not any("-http-addr" in line for line in lines):  # else the page starts its own server
+        start_cluster(follower, 3)
+    for line in lines:
+        run(follower, line)
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_repair(follower: Reader) -> None:
+    cluster = start_cluster(follower, 3)
+    first, second, _ = cluster.nodes
+    for line in commands(ROOT / "docs" / "replicas.md"):
+        if line.startswith("curl"):
+            run(follower, line.replace('"n2"', '"2"') + " --fail")
+            assert "error" not in str(follower.printed)
+    second.kill()
+    assert {node.id for node in cluster.describe()} == {"1", "3"}
+    shutil.rmtree(second.log_file.with_suffix(""))
+    second.start(join=first.raft_address)
+    wait_until(lambda: sum(node.reachable for node in cluster.describe()) == 3, what="three nodes")
+    assert verify(cluster.url).equal
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_read_only_node(follower: Reader) -> None:
+    cluster = start_cluster(follower, 1)
+    [line] = commands(ROOT / "docs" / "guides" / "read-near-the-user.md")
+    line = line.replace("10.0.0.1:4002", cluster.nodes[0].raft_address)
+    run(follower, line.replace("10.1.0.1:400", "127.0.0.1:401"))
+    wait_until(lambda: len(cluster.describe()) == 2, what="the new node")
+    assert [node.id for node in cluster.describe() if not node.voter] == ["lima"]
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_harlequin(follower: Reader, tmp_path: Path) -> None:
+    pytest.importorskip("harlequin")
+    cluster = start_cluster(follower, 1)
+    lines = commands(ROOT / "docs" / "administration.md")
+    [line] = [line for line in lines if line.startswith("harlequin")]
+    program, *arguments = line.replace("http://localhost:4001", cluster.url).split()
+    screen = tmp_path / "screen"
+    with screen.open("wb") as file:
+        process = subprocess.Popen(
+            [Path(sys.executable).with_name(program), *arguments],
+            stdin=follower.stdin,
+            stdout=file,
+            stderr=file,
+            env={**os.environ, "HOME": str(tmp_path), "COLUMNS": "160"},
+        )
+    follower.stack.callback(process.wait)
+    follower.stack.callback(process.kill)
+    wait_until(lambda: b"account" in screen.read_bytes(), what="the table on the screen")
