@@ -67,7 +67,7 @@ class Worker:
 def main() -> None:
     """Measure and print."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.orm", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=20)
+    parser.add_argument("--rounds", type=int, default=40)
     parser.add_argument("--embedded", action="store_true", help="ask the embedded server")
     options = parser.parse_args()
     with ExitStack() as stack:

@@ -37,7 +37,7 @@ _UNKNOWN_SCHEMA = Schema(0, False, {}, {}, {})
 Sender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
 
 
-@dataclass
+@dataclass(slots=True)
 class Snapshot:
     """Statements that are run before a read, in the same snapshot, and their results. The first asks for the clock.
 

@@ -138,7 +138,7 @@ def _by_key(
     ):
         return None
     values = [
-        packing.format(".".join(map(quote_name, item.path)))
+        packing.format(quote_name(item.path[-1]))
         for item, packing in zip(items, packings, strict=True)
     ]
     # The version comes without a row, too: then the names may be old as well, and a column may be missing.

@@ -94,11 +94,10 @@ class OwnRows:
         found = _key_in(statement, schema)
         if found is not None and rows:
             table, key = found
-            if isinstance(key, Operand):
-                keys = iter([key.value(values)])
-            else:
-                keys = (row[key] for row in rows[:_MOST_SEEN])
-            self.keys.update((table, key) for key in keys if type(key) is int)
+            for row in rows[:_MOST_SEEN]:
+                value = row[key] if isinstance(key, int) else key.value(values)
+                if type(value) is int:
+                    self.keys.add((table, value))
 
 
 class Prediction(NamedTuple):

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import NamedTuple
+from dataclasses import dataclass
+from functools import lru_cache
 
 from pyrqlite._transport.io import Headers
 
@@ -35,7 +36,8 @@ class InvalidResponse(Exception):
     """The response is not HTTP, or not complete."""
 
 
-class ParsedResponse(NamedTuple):
+@dataclass(slots=True)
+class ParsedResponse:
     """A response, and whether the connection can carry another request."""
 
     status: int
@@ -194,13 +196,21 @@ class ResponseParser:
 
 def parse_complete(data: bytes, method: str) -> ParsedResponse | None:
     """Return the response if `data` is a complete one in the most common form, else None."""
-    plain = _PLAIN.match(data)
+    end = data.find(b"\r\n\r\n") + 4
+    plain = _plain_head(data[:end])
     if plain is None or method == "HEAD":
         return None
-    status, end = int(plain[1]), plain.end()
-    if status in _WITHOUT_BODY or len(data) != end + int(plain[2]):
+    status, head, length = plain
+    return ParsedResponse(status, head, data[end:], True) if len(data) == end + length else None
+
+
+@lru_cache(maxsize=32)  # within a second, the heads of a node differ in the length only
+def _plain_head(text: bytes) -> tuple[int, Head, int] | None:
+    """Return status, headers and the length of the body; None if the head does not have the most common form."""
+    plain = _PLAIN.fullmatch(text)
+    if plain is None or int(plain[1]) in _WITHOUT_BODY:
         return None
-    return ParsedResponse(status, Head(data[:end]), data[end:], True)
+    return int(plain[1]), Head(text), int(plain[2])
 
 
 def _copied(buffer: bytearray, start: int, end: int) -> bytes:
