@@ -29,7 +29,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, cached, parse
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.lock_queue import WHOLE_DATABASE
-from pyrqlite._transaction.log import Isolation, Log, Observation, Rows, keys_in
+from pyrqlite._transaction.log import Isolation, Log, Observation, Rows
 from pyrqlite._transaction.version_names import ANYTHING, ONLY_SCHEMA, FindNames, names_of
 from pyrqlite._transport.io import Flow, Kind
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
@@ -171,7 +171,7 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
                 if not is_changed:
                     raise
             if keys and log.writes and not is_changed:
-                is_changed = log.has_changed(names.with_keys(keys_in(snapshot.results[1])))
+                is_changed = log.has_changed(names.with_keys(snapshot.results[1].check().values))
         if is_changed:
             run = partial(run_after_writes, session, log)
             outcome = yield from read_rows(session, query, run, snapshot)
@@ -187,7 +187,7 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
             query.original.text,
             find_names,
             names,
-            [row[0] for result in snapshot.results[1:] for row in result.values],
+            [row for result in snapshot.results[1:] for row in result.values],
             session.database.clock.read(snapshot.results[0]),
             outcome.rows,
             [*keys, _query_again(query, width)],

@@ -139,7 +139,7 @@ class NodeFile:
         reads, keys = names.reads, list[list[Any]]()
         if names.keys is not None:
             keys = _execute(connection, names.keys)
-            reads = names.with_keys([row[0] for row in keys])
+            reads = names.with_keys(keys)
         times = dict(_execute(connection, versions.times_of([*reads, EVERYTHING, ANYTHING])))
         connection.execute("COMMIT")
         return FileRows(columns, rows, times, [_result([[times[ANYTHING]]]), _result(keys)])

@@ -1,4 +1,4 @@
-"""Parse the values of simple statements: the rows of an INSERT, the SET and WHERE clauses."""
+"""Parse the values of simple statements: the rows of an INSERT, the SET, FROM and WHERE clauses."""
 
 from __future__ import annotations
 
@@ -186,6 +186,38 @@ class Clauses:
 def clauses_of(statement: Statement, schema: Schema, table: Table) -> Clauses:
     """Return the clauses of a statement."""
     return Clauses(statement, table)
+
+
+class Source(NamedTuple):
+    """A table in a FROM clause, and the conditions `a.x = b.y` of its ON, each as folded (a, x, b, y)."""
+
+    table: Table
+    alias: str
+    links: Sequence[Sequence[str]]
+
+
+def sources_in(tokens: Sequence[Token], schema: Schema) -> list[Source]:
+    """Parse a FROM clause. Return nothing unless it has only ordinary tables, and INNER and LEFT JOINs with ON."""
+    words = {index: token.keyword or token.text for index, token in at_depth_zero(tokens, 0)}
+    if not {",", "RIGHT", "FULL", "CROSS", "NATURAL"}.isdisjoint(words.values()):
+        return []
+    found = []
+    for join, end in pairwise([-1, *(at for at in words if words[at] == "JOIN"), len(tokens)]):
+        stop = end
+        while words.get(stop - 1) in ("LEFT", "OUTER", "INNER"):
+            stop -= 1
+        on = next((at for at in range(join, stop) if words.get(at) == "ON"), stop)
+        names = [fold(token.name) for token in tokens[join + 1 : on] if token.keyword != "AS"]
+        table = schema.table(names[0]) if 1 <= len(names) <= 2 else None
+        if table is None or table.kind != "table":
+            return []
+        links = [
+            [fold(token.name) for token in tokens[first:last:2]]
+            for first, last in _conjuncts(tokens, on + 1, stop)
+            if [token.text for token in tokens[first + 1 : last : 2]] == [".", "=", "."]
+        ]
+        found.append(Source(table, names[-1], links))
+    return found
 
 
 def _conjuncts(tokens: Sequence[Token], start: int, stop: int) -> Iterator[tuple[int, int]]:

@@ -62,7 +62,7 @@ Rows = Sequence[tuple[Any, ...]]
 class Observation:
     """The result of one statement: its `rows`, or counts or an error in the form of rows.
 
-    It depends on `names` and on the rows with these `keys`, as they were at `time`, by the clock of the version
+    It depends on `names` and the rows `keys` of their query, as they were at `time`, by the clock of the version
     table. If it `is_wide`, it may depend on any row of its tables, as errors do. If a local file was read, `times`
     has the time of each name in it. To repeat it, send `items` and `read` their results; after the writes of
     `after`, in a dry run. A query that `is_random` returns something else each time. `read_before` are the names of
@@ -98,7 +98,7 @@ class Observation:
         self.check(results)
         self.time, self.times = time, None
         if self.names.keys is not None and not self.is_wide:
-            self.keys = keys_in(results[0])
+            self.keys = results[0].check().values
 
     def check(self, results: Sequence[Result]) -> None:
         """Raise SerializationError if the results of `items` differ."""
@@ -121,11 +121,6 @@ class Observation:
                 [row for row in each if INTERNAL_PREFIX not in row] for each in (now, then)
             ]
         return now == then or (not self.is_ordered and sorted(now) == sorted(then))
-
-
-def keys_in(result: Result) -> list[Any]:
-    """Return the keys in the result of the query `Names.keys`."""
-    return [row[0] for row in result.check().values]
 
 
 @dataclass(slots=True)

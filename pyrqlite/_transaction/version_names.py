@@ -24,7 +24,15 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokens import quote_name
-from pyrqlite._transaction.clauses import Cells, Equality, clauses_of, has_query, shows_rowid
+from pyrqlite._transaction.clauses import (
+    Cells,
+    Equality,
+    Source,
+    clauses_of,
+    has_query,
+    shows_rowid,
+    sources_in,
+)
 from pyrqlite._transaction.footprint import Footprint, footprint
 from pyrqlite.types import Value
 
@@ -42,8 +50,8 @@ FindNames = Callable[[Schema | None], "Names"]
 class Names(NamedTuple):
     """The names of what a statement reads and writes. Of `tables` those in `written` are written; "*" if unknown.
 
-    `keys` is a query for keys of the table `keyed`: the statement also reads the rows with these keys. `inserted`
-    is the table of a single new row whose key SQLite makes.
+    `keys` is a query for the keys and joined values that the statement reads too; `prefixes` make names of the
+    buckets in its columns. `inserted` is the table of a single new row whose key SQLite makes.
     """
 
     reads: frozenset[str]
@@ -51,7 +59,7 @@ class Names(NamedTuple):
     tables: frozenset[str]
     written: frozenset[str]
     keys: Item | None = None
-    keyed: str = ""
+    prefixes: tuple[str, ...] = ()
     inserted: str | None = None
 
     @property
@@ -61,12 +69,13 @@ class Names(NamedTuple):
             return frozenset({ANYTHING})
         return frozenset(f"{table}*" for table in self.tables)
 
-    def with_keys(self, keys: Sequence[Value]) -> frozenset[str]:
-        """Return `reads` with the names for the rows with these keys."""
-        buckets = [bucket(key) for key in keys]
-        if len(keys) > MOST_KEYS or None in buckets:
-            return frozenset({f"{self.keyed}*"})
-        return self.reads | {f"{self.keyed}:{number}" for number in buckets}
+    def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[str]:
+        """Return `reads` with the names for these rows of the query `keys`."""
+        cells = (cell for row in rows for cell in zip(self.prefixes, row, strict=True))
+        found = {(prefix, bucket(value)) for prefix, value in cells if value is not None}
+        if len(rows) > MOST_KEYS or any(number is None for _, number in found):
+            return self.wide
+        return self.reads | {f"{prefix}{number}" for prefix, number in found}
 
 
 _ALL = frozenset({EVERYTHING})
@@ -146,10 +155,18 @@ def _analyse(statement: Statement, schema: Schema) -> _Analysis:
         tables,
         found.written,
     )
-    targets = found.written or found.read
-    if not found.is_direct or statement.main or returns_query or len(targets) != 1:
+    if not found.is_direct or statement.main or returns_query:
         return _Analysis(wide)
-    table = schema.table(*targets)
+    if statement.verb == "SELECT":
+        start, where = statement.find("FROM"), statement.find("WHERE")
+        if start is None or where is None or has_query(statement.tokens[1:]):
+            return _Analysis(wide)
+        sources = sources_in(statement.tokens[start + 1 : where], schema)
+        if not sources:
+            return _Analysis(wide)
+        narrow = _Narrow(statement, sources[0].table, found, wide, schema)
+        return _Analysis(wide, narrow.select(sources, where))
+    table = schema.table(*found.written) if found.written else None
     if table is None or table.kind != "table":
         return _Analysis(wide)
     return _Analysis(wide, _Narrow(statement, table, found, wide, schema).find())
@@ -172,12 +189,10 @@ class _Narrow:
         self.clauses = clauses_of(statement, schema, table)
 
     def find(self) -> Callable[[Sequence[Value]], Names | None] | None:
-        """Return a function that finds the names by the values; None if there are only those for whole tables."""
+        """Return a function that finds the names of a write by the values; None if it has no finer ones."""
         verb = self.statement.verb
         if verb == "INSERT":
             return self._insert()
-        if verb == "SELECT":
-            return self._select()
         if verb in ("UPDATE", "DELETE"):
             return self._change()
         return None
@@ -231,39 +246,52 @@ class _Narrow:
 
     # SELECT
 
-    def _select(self) -> Callable[[Sequence[Value]], Names | None] | None:
-        source, where = self.statement.find("FROM"), self.statement.find("WHERE")
-        if source is None or where is None or has_query(self.tokens[1:]):
-            return None
-        words = [token for token in self.tokens[source + 1 : where] if token.keyword != "AS"]
-        if not 1 <= len(words) <= 2 or fold(words[0].name) != self.name:
-            return None
+    def select(
+        self, sources: Sequence[Source], where: int
+    ) -> Callable[[Sequence[Value]], Names | None] | None:
+        """Do the same as `find` for a query, whose first table is this one.
+
+        The query for its keys has only one equality for each table, and LEFT JOINs. So it finds all rows that may
+        take part, and the values that have no partner yet.
+        """
+        first, *joined = sources
         # WINDOW is no keyword everywhere: a column may have this name.
         stop = self.statement.find("GROUP", "HAVING", "ORDER", "LIMIT", start=where)
-        found = self._equality(where + 1, stop, {fold(word.name) for word in words})
+        found = self._equality(where + 1, stop, {first.alias})
         if found is None or self.key is None:
             return None
-        if found.column is self.key:
-            return lambda values: self._selected(found, values)
-        places = ",".join("?" * len(found.operands))
-        keys = (
-            f"SELECT {quote_name(self.key.name)} FROM {quote_name(self.table.name)} "
-            f"WHERE {quote_name(found.column.name)} IN ({places}) LIMIT {MOST_KEYS + 1}"
+        if joined and any(self.table.is_rowid(token.name) for token in self.tokens[where:]):
+            return None  # it may be a column of another table
+        cells = [] if found.column is self.key else [(f"{self.name}:", first.alias, self.key)]
+        earlier = {first.alias: self.table}
+        text = f"{quote_name(self.table.name)} {quote_name(first.alias)}"
+        for source in joined:
+            join = _join(source, earlier)
+            if join is None:
+                return None
+            text += join[0]
+            cells += join[1]
+            earlier[source.alias] = source.table
+        # Without CAST a column may hold an infinite number, which the server cannot send.
+        items = (f"CAST({_qualified(alias, c.name)} AS {c.affinity})" for _, alias, c in cells)
+        text = (
+            f"SELECT {', '.join(items)} FROM {text} WHERE {_qualified(first.alias, found.column.name)} "
+            f"IN ({','.join('?' * len(found.operands))}) LIMIT {MOST_KEYS + 1}"
         )
-        return lambda values: self._selected(found, values, keys)
+        prefixes = tuple(prefix for prefix, _, _ in cells)
+        tables, nothing = self.wide.tables, frozenset[str]()
+        unnamed = {f"{table}!" for table in tables}
 
-    def _selected(
-        self, found: Equality, values: Sequence[Value], keys: str | None = None
-    ) -> Names | None:
-        """Return the names for a query. `keys` is the text of the query for its keys."""
-        names = self._rows_by(found, values)
-        if names is None:
-            return None
-        nothing: frozenset[str] = frozenset()
-        if keys is None:
-            return Names(names, nothing, self.wide.tables, nothing)
-        asked = item(keys, [operand.value(values) for operand in found.operands])
-        return Names(names, nothing, self.wide.tables, nothing, asked, self.name)
+        def names(values: Sequence[Value]) -> Names | None:
+            reads = self._rows_by(found, values)
+            if reads is None:
+                return None
+            if not prefixes:
+                return Names(reads, nothing, tables, nothing)
+            keys = item(text, [operand.value(values) for operand in found.operands])
+            return Names(reads | unnamed, nothing, tables, nothing, keys, prefixes)
+
+        return names
 
     def _rows_by(self, found: Equality, values: Sequence[Value]) -> frozenset[str] | None:
         """Return the names for the rows that have one of the values in the column."""
@@ -321,6 +349,39 @@ class _Narrow:
         by_key = [each for each in found if each.column is self.key]
         others = [each for each in found if fold(each.column.name) in self.columns]
         return next(iter(by_key if only_key else [*by_key, *others]), None)
+
+
+def _join(
+    source: Source, earlier: Mapping[str, Table]
+) -> tuple[str, list[tuple[str, str, Column]]] | None:
+    """Return the JOIN for a query of keys, and the columns that name its rows, each with a prefix and an alias.
+
+    None unless the key or a named column of the table equals a column of an `earlier` one.
+    """
+    table, name, key = source.table, fold(source.table.name), key_column(source.table)
+    for link in source.links:
+        own, other = (link[:2], link[2:]) if link[0] == source.alias else (link[2:], link[:2])
+        if key is None or own[0] != source.alias or own[0] in earlier or other[0] not in earlier:
+            continue
+        column = key if own[1] == fold(key.name) else named_columns(table).get(own[1])
+        partner = earlier[other[0]].column(other[1])
+        if column and partner and _compares_unchanged(earlier[other[0]], partner, column):
+            # The sides keep their order: the left one gives the collation.
+            condition = f"{_qualified(*link[:2])} = {_qualified(*link[2:])}"
+            text = f" LEFT JOIN {quote_name(name)} {quote_name(source.alias)} ON {condition}"
+            if column is key:
+                return text, [(f"{name}:", other[0], partner)]
+            return text, [(f"{name}.{own[1]}:", other[0], partner), (f"{name}:", own[0], key)]
+    return None
+
+
+def _compares_unchanged(table: Table, column: Column, named: Column) -> bool:
+    """Return whether a column of this table equals a named one only if their values share a bucket."""
+    return column.affinity == named.affinity and _can_be_named(table, column)
+
+
+def _qualified(alias: str, column: str) -> str:
+    return f"{quote_name(alias)}.{quote_name(column)}"
 
 
 def key_column(table: Table) -> Column | None:

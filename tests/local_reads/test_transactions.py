@@ -60,6 +60,26 @@ def test_rows_by_an_index_are_validated(local: Connection, connect: Connect) -> 
             local.commit()
 
 
+def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) -> None:
+    other, sent = connect(), counting(local)
+    join = "SELECT t.name, line.id, line.n FROM t JOIN line ON line.t = t.id WHERE t.id = 0"
+    query(local, join)
+    other.execute("UPDATE line SET n = 1 WHERE id = 1")
+    local.execute("INSERT INTO line VALUES (101, 1, 0)")
+    log = local.session.work.log
+    assert log is not None
+    assert log.observations[0].times is not None, sent.paths
+    local.commit()
+    assert log.conflicts == 0
+    for change in ("UPDATE line SET n = 1 WHERE id = 4", "INSERT INTO line VALUES (100, 0, 0)"):
+        query(local, join)
+        other.execute(change)
+        local.execute("UPDATE t SET name = 'c' WHERE id = 2")
+        with pytest.raises(SerializationError):
+            local.commit()
+        local.session.work.has_conflicted = False  # else the leader is asked
+
+
 def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) -> None:
     """The clock of the file is as late as the leader's, but the name of the row is older in it."""
     assert query(local, BY_KEY, 1) == [("a",)]

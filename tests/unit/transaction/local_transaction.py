@@ -43,7 +43,7 @@ class LocalTransaction:
                     raise ConflictError from error
             yield
 
-    def _observe(self, sql: Sql, names: Names, keys: Sequence[Value], shown: Shown) -> None:
+    def _observe(self, sql: Sql, names: Names, keys: Sequence[object], shown: Shown) -> None:
         [(time, _)] = self.database.ask(versions.CLOCK)
         find_names = partial(names_of, parse(sql.text), sql.values)
         is_error = shown.error is not None
@@ -65,8 +65,8 @@ class LocalTransaction:
         """Run a query: after the own writes only if these can have changed what it shows."""
         names = names_of(parse(sql.text), sql.values, self.database.schema)
 
-        def look() -> tuple[Shown, list[Value]]:
-            keys = [] if names.keys is None else [key for (key,) in self.database.ask(names.keys)]
+        def look() -> tuple[Shown, Sequence[Sequence[Value]]]:
+            keys = [] if names.keys is None else self.database.ask(names.keys)
             return self.database.show(sql), keys
 
         with self._after_writes():

@@ -196,6 +196,8 @@ class RandomSql:
 
     def read(self) -> Sql:
         """A query."""
+        if self._may(0.15):
+            return self.join()
         table, other, choice = self._table(), self._table(), self._random.choice
         items = choice(
             ("*", "id, x", "count(*)", "sum(x)", "DISTINCT p", "max(id)", "rowid", "x, id AS k")
@@ -216,6 +218,30 @@ class RandomSql:
                 Sql(f"SELECT id FROM {table} WHERE id = 2 UNION SELECT x FROM {other}"),
             )
         )  # fmt: skip
+
+    def join(self) -> Sql:
+        """A query of two or three tables: mostly as ORMs join them."""
+        choice = self._random.choice
+        aliases = self._random.sample("abz", choice((2, 2, 3)))
+        text = f"{self._table()} AS {aliases[0]}"
+        for place, alias in enumerate(aliases[1:], 1):
+            sides = [
+                f"{name}.{choice(('id', 'id', 'p', 'p', 'u', 'x'))}"
+                for name in (alias, choice(aliases[:place]))
+            ]
+            self._random.shuffle(sides)
+            kind = choice(("JOIN", "INNER JOIN", "LEFT JOIN", "LEFT OUTER JOIN"))
+            form = choice(("ON {} = {}", "ON ({} = {})", "ON {} = {} AND {}.x > 1"))
+            if self._may(0.2):
+                kind = choice((kind, kind, "RIGHT JOIN", "FULL OUTER JOIN", "CROSS JOIN", ","))
+                odd = (" OR {}.x = 1", " + 1", " COLLATE NOCASE", " ISNULL", " AND 1, b AS more")
+                form = choice((form, "ON {} IS {}", "ON {} = {}" + choice(odd)))
+            text += f" {kind} {self._table()} {alias} {form.format(*sides, alias)}"
+        column = f"{aliases[self._may(0.1)]}.{choice(('id', 'id', 'p'))}"
+        more = choice(("", "", f" AND {aliases[1]}.x > 1", f" AND {aliases[-1]}.id IS NULL"))
+        items = choice(("*", "*", "count(*)", f"{choice(aliases)}.x"))
+        values = (self.value(), self.value())
+        return Sql(f"SELECT {items} FROM {text} WHERE {column} IN (?, ?){more}", values)
 
     def _condition(self, table: str) -> tuple[str, tuple[Value, ...]]:
         """A WHERE clause: mostly by a key or an indexed column."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Callable
 from random import Random
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -80,10 +82,40 @@ def test_without_a_schema_nothing_is_known() -> None:
 
 def test_rows_after_a_column_are_read_by_their_keys() -> None:
     found = names_of(parse("SELECT * FROM orders WHERE customer = ?"), (7,), SHOP)
-    assert found.keys == ['SELECT "id" FROM "orders" WHERE "customer" IN (?) LIMIT 101', 7]
-    assert found.with_keys([1, 1026]) == {"orders!", "orders.customer:7", "orders:1", "orders:2"}
-    assert found.with_keys(range(MOST_KEYS + 1)) == {"orders*"}
-    assert found.with_keys([1, 2.5]) == {"orders*"}
+    keys = 'SELECT CAST("orders"."id" AS INTEGER) FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
+    assert found.keys == [keys, 7]
+    assert found.with_keys([[1], [1026]]) == {
+        "orders!",
+        "orders.customer:7",
+        "orders:1",
+        "orders:2",
+    }
+    assert found.with_keys([[key] for key in range(MOST_KEYS + 1)]) == {"orders*"}
+    assert found.with_keys([[1], [2.5]]) == {"orders*"}
+
+
+@pytest.mark.parametrize(
+    ("source", "reads"),
+    [
+        ('"c" INNER JOIN "p" ON ("c"."p" = "p"."id") WHERE "c"."id" = 5 LIMIT 21', "c! p! c:5 p:1"),
+        ("p LEFT OUTER JOIN c AS c_1 ON p.id = c_1.p WHERE p.id = 1", "c! p! p:1 c.p:1 c:5 c:6"),
+        ("c JOIN p ON p.id = c.p JOIN c T3 ON T3.p = p.id WHERE c.id = 5", "c! p! p:1 c.p:1 c:5 c:6"),
+        ("c JOIN p ON p.id = c.p WHERE c.p = 9", "c! p! c.p:9 c:7 p:9"),
+        ("c LEFT JOIN p ON p.id = c.p WHERE c.id = 8", "c! p! c:8"),
+        ("c JOIN p ON p.id = c.p WHERE p.id = 1", "c* p*"),
+        ("c JOIN p ON p.id = c.p WHERE oid = 5", "c* p*"),
+        ("c JOIN p ON p.oid = c.p WHERE c.id = 5", "c* p*"),
+        ("c RIGHT JOIN p ON p.id = c.p WHERE c.id = 5", "c* p*"),
+    ],
+)  # fmt: skip
+def test_joins(source: str, reads: str) -> None:
+    database = Database(
+        "CREATE TABLE p(id INTEGER PRIMARY KEY, oid INT)",
+        "CREATE TABLE c(id INTEGER PRIMARY KEY, p BIGINT REFERENCES p)",
+        "INSERT INTO p VALUES (1, 1)",
+        "INSERT INTO c VALUES (5, 1), (6, 1), (7, 9), (8, NULL)",
+    )
+    assert read_names(database, Sql(f"SELECT * FROM {source}")) == {*reads.split()}
 
 
 def test_errors_depend_on_whole_tables() -> None:
@@ -112,7 +144,7 @@ def read_names(database: Database, sql: Sql) -> frozenset[str]:
     found = names_of(parse(sql.text), sql.values, database.schema)
     if found.keys is None:
         return found.reads
-    return found.with_keys([key for (key,) in database.ask(found.keys)])
+    return found.with_keys(database.ask(found.keys))
 
 
 def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
@@ -168,6 +200,43 @@ def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(*SABOTAGES[left_out])
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))
+
+
+def check_joins(seed: int) -> bool:
+    """Random joins and writes of a random database."""
+    made = RandomSql(Random(seed))
+    check(made.database(), [made.join() for _ in range(16)], [made.write() for _ in range(24)])
+    return True
+
+
+@examples(30)
+@given(st.integers(0, 1 << 32))
+def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
+    check_joins(seed)
+
+
+def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, object]:
+    join = version_names._join
+    return "_join", lambda *given: (found := join(*given)) and change(*found)
+
+
+JOIN_SABOTAGES = {
+    "the joined values": _changed_join(lambda text, cells: (text, cells[-1:])),
+    "the keys of joined rows": _changed_join(lambda text, cells: (text, cells[:1])),
+    "values without a partner": _changed_join(
+        lambda text, cells: (text.replace("LEFT", ""), cells)
+    ),
+    "the collation": _changed_join(lambda text, cells: (f"{text} COLLATE BINARY", cells)),
+    "the affinity": ("_compares_unchanged", lambda *_: True),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
+def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(version_names, *JOIN_SABOTAGES[left_out])
+    with pytest.raises(AssertionError, match="JOIN"):
+        all(map(check_joins, range(1000)))
 
 
 ROWS = ("CREATE TABLE t(id INTEGER PRIMARY KEY, x INT)", "INSERT INTO t VALUES (1, 3), (2, 5)")
