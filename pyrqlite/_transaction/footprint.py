@@ -54,12 +54,17 @@ class Footprints:
             ":memory:", isolation_level=None, cached_statements=0, check_same_thread=False
         )
         objects: list[Sequence[str | None]] = json.loads(schema.answers[0])
-        for kind, name, _, sql in sorted(objects, key=lambda found: found[0] != "table"):
+        self._definitions: dict[str, list[str]] = {}  # of views, and of triggers by their tables
+        self._with_unknown_triggers: set[str] = set()
+        for kind, name, table, sql in sorted(objects, key=lambda found: found[0] != "table"):
             is_own = kind == "trigger" and str(name).startswith(INTERNAL_PREFIX)
             if sql is not None and not is_own and not str(name).startswith("sqlite_"):
-                # If this SQLite does not know something, it is missing in the copy, and so is each statement with
-                # it.
-                self._compile(sql)
+                # If this SQLite does not know a table or view, no statement with it compiles either.
+                if not self._compile(sql) and kind == "trigger":
+                    self._with_unknown_triggers.add(fold(str(table)))
+                if kind in ("view", "trigger"):
+                    self._definitions.setdefault(fold(str(table)), []).append(sql)
+        self._views = schema.views
         self._foreign_keys = f"PRAGMA foreign_keys = {int(schema.enforces_foreign_keys)}"
         self._compile(self._foreign_keys)
         # The server may have them off. Then the footprint is too large, never too small.
@@ -101,11 +106,14 @@ class Footprints:
             accesses = [*self._accesses]
         # A table may have an empty name.
         read = {fold(a[1]) for a in accesses if a[0] == sqlite3.SQLITE_READ and a[1] is not None}
-        read |= {source for name in read for source in self._sources(name)}
         writes = [a for a in accesses if a[0] in _WRITES]
         updated = sorted(fold(a[2]) for a in writes if a[0] == sqlite3.SQLITE_UPDATE and a[2])
         others = [a for a in writes if a[0] != sqlite3.SQLITE_UPDATE]
         written = {fold(a[1]) for a in writes if a[1] is not None}
+        if written & self._with_unknown_triggers:
+            return None
+        read |= self._unreported(text, written)
+        read |= {source for name in read for source in self._sources(name)}
         return Footprint(
             frozenset(name for name in read if name in self._tables or _shows_schema(name)),
             frozenset(written),
@@ -129,6 +137,20 @@ class Footprints:
                 self._compile(self._foreign_keys)
         return {fold(name) for name in writes[0] - writes[1] if name is not None}
 
+    def _unreported(self, text: str, written: set[str]) -> set[str]:
+        """Return all names in a statement, its triggers and its views, if SQLite may not report all their reads."""
+        texts = [text, *(sql for name in written for sql in self._definitions.get(name, ()))]
+        if not self._views and not any(map(_hides_reads, texts)):
+            return set()
+        names: set[str] = set()
+        for sql in texts:
+            new = {fold(token.name) for token in significant(sql)} - names
+            names |= new
+            texts += [
+                each for name in new if name in self._views for each in self._definitions[name]
+            ]
+        return names if any(map(_hides_reads, texts)) else set()
+
     def _sources(self, name: str) -> Iterable[str]:
         """Return the tables that a table depends on without an access that SQLite reports."""
         table = self._tables.get(name)
@@ -139,6 +161,12 @@ class Footprints:
         if table is not None and table.kind == "shadow":
             return [name.rpartition("_")[0]]
         return []
+
+
+def _hides_reads(sql: str) -> bool:
+    """Return whether SQL may have a join by USING or NATURAL, or copy a table: SQLite reports neither."""
+    text = sql.upper()
+    return "USING" in text or "NATURAL" in text or ("INTO" in text and "SELECT" in text)
 
 
 def _shows_schema(name: str) -> bool:

@@ -235,7 +235,7 @@ class RandomSql:
             if self._may(0.2):
                 kind = choice((kind, kind, "RIGHT JOIN", "FULL OUTER JOIN", "CROSS JOIN", ","))
                 odd = (" OR {}.x = 1", " + 1", " COLLATE NOCASE", " ISNULL", " AND 1, b AS more")
-                form = choice((form, "ON {} IS {}", "ON {} = {}" + choice(odd)))
+                form = choice((form, "USING (p)", "ON {} IS {}", "ON {} = {}" + choice(odd)))
             text += f" {kind} {self._table()} {alias} {form.format(*sides, alias)}"
         column = f"{aliases[self._may(0.1)]}.{choice(('id', 'id', 'p'))}"
         more = choice(("", "", f" AND {aliases[1]}.x > 1", f" AND {aliases[-1]}.id IS NULL"))

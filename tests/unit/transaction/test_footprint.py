@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._sql.schema import schema_from_rows
 from pyrqlite._transaction import footprint as footprint_module
 from pyrqlite._transaction.footprint import Footprints
 from tests.properties import examples
@@ -40,6 +41,8 @@ SCHEMA = Database(
         ("DELETE FROM parents WHERE id = 1", "parents children", "parents children", False),
         ("SELECT only_there(a COLLATE unknown) FROM log", "log", "", True),
         ("SELECT seq FROM sqlite_sequence", "sqlite_sequence parents", "", True),
+        ("SELECT x FROM parents JOIN children USING (id)", "parents children", "", True),
+        ("SELECT count(*) FROM parents NATURAL JOIN children", "parents children", "", True),
         ("SELECT * FROM sqlite_schema", "sqlite_master", "", True),
     ],
 )
@@ -49,6 +52,28 @@ def test_footprints(sql: str, read: str, written: str, is_direct: bool) -> None:
     assert found.read == {*read.split()}
     assert found.written == {*written.split()}
     assert found.is_direct is is_direct
+
+
+@pytest.mark.parametrize(
+    "sql", ["INSERT INTO a SELECT * FROM b", "SELECT 1 FROM w", "DELETE FROM c"]
+)
+def test_reads_that_sqlite_does_not_report(sql: str) -> None:
+    database = Database(
+        *(f"CREATE TABLE {name}(x)" for name in "abc"),
+        "CREATE VIEW v AS SELECT a.x FROM a JOIN b USING (x)",
+        "CREATE VIEW w AS SELECT * FROM v",
+        "CREATE TRIGGER g AFTER DELETE ON c BEGIN INSERT INTO a SELECT * FROM b; END",
+    )
+    found = Footprints(database.schema).find(sql)
+    assert found is not None
+    assert "b" in found.read
+
+
+def test_a_trigger_that_only_the_server_understands() -> None:
+    answers = [SCHEMA.answers[0].replace("VALUES (1)", "VALUES (new syntax)"), *SCHEMA.answers[1:]]
+    footprints = Footprints(schema_from_rows(answers))
+    assert footprints.find("UPDATE parents SET x = 1") is None
+    assert footprints.find("SELECT * FROM parents") is not None
 
 
 def test_updated_columns() -> None:
