@@ -65,7 +65,7 @@ def lock(session: Session, log: Log, names: frozenset[str]) -> Flow[None]:
     A holder that keeps others waiting for too long is overtaken. A transaction has one lock: a second one is
     ignored, since it could lead to a deadlock.
     """
-    if log.holder is not None:
+    if log.holder is not None or not names:
         return
     holder = log.holder = lock_queue.new_holder()
     queue = session.database.locks

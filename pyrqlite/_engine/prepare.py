@@ -71,6 +71,8 @@ def prepare(
             made = freeze(completed, given, context(session, schema), statement)
             frozen, values = parse_once(made.text), made.values
     bound = frozen.bind(values)
+    if given is None and bound.statement is not frozen:
+        given = [checked(value, adapt) for value in values]
     given = bound.values if given is None else given
     return Prepared(statement, bound.statement, bound.values, schema, completed, given)
 

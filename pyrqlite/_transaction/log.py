@@ -395,7 +395,7 @@ class Log:
             if write.is_certain and write.result is not None and not write.changes_schema:
                 self.observe(write.result)
         for observation in self.observations[mark.observations :]:
-            observation.is_wide |= not observation.names.reads
+            observation.is_wide |= bool(observation.names.writes)  # any row may be in the way
         kept = self.writes[: mark.writes]
         self.writes, self._written, self.own = [], set(), OwnRows()
         self.changes_schema, self.schema, self.copy = False, None, None

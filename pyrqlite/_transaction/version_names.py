@@ -21,6 +21,7 @@ from typing import NamedTuple
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokens import quote_name
@@ -288,8 +289,10 @@ class _Narrow:
                 return None
             if not prefixes:
                 return Names(reads, nothing, tables, nothing)
-            keys = item(text, [operand.value(values) for operand in found.operands])
-            return Names(reads | unnamed, nothing, tables, nothing, keys, prefixes)
+            asked, templates = bind_stored([operand.value(values) for operand in found.operands])
+            if templates:
+                return None  # the server would take a text for a blob
+            return Names(reads | unnamed, nothing, tables, nothing, item(text, asked), prefixes)
 
         return names
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -344,6 +345,51 @@ def test_what_changes_nothing_that_was_seen_is_no_conflict(
     one.execute("INSERT INTO plain VALUES ('done', 1)")
     filled.execute(change)
     one.commit()
+
+
+@pytest.fixture
+def by_names_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A slow transaction repeats its reads, which would hide a missing name."""
+    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", math.inf)
+
+
+@pytest.mark.usefixtures("by_names_alone")
+@pytest.mark.parametrize(
+    ("sql", "value"),
+    [
+        ("SELECT x FROM odd WHERE n = ?", math.inf),
+        ("SELECT x FROM odd WHERE s = ? AND date('now') > ''", "x'00'"),
+        ("SELECT x FROM odd LEFT JOIN t ON t.id = odd.n WHERE odd.id = ?", 5),
+    ],
+)
+def test_values_that_json_cannot_carry(
+    sql: str, value: object, one: Connection, other: Connection
+) -> None:
+    other.execute("CREATE TABLE odd (id INTEGER PRIMARY KEY, n INT UNIQUE, s TEXT UNIQUE, x)")
+    other.execute("INSERT INTO odd VALUES (5, ?, ?, 0)", (math.inf, "x'00'"))
+    assert query(one, sql, value) == [(0,)]
+    one.execute("INSERT INTO plain VALUES (1, 1)")
+    other.execute("UPDATE odd SET x = 1 WHERE id = 5")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.usefixtures("by_names_alone")
+@pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["predicted", "run"])
+def test_an_update_that_was_rolled_back_had_succeeded(
+    value: str, one: Connection, filled: Connection
+) -> None:
+    one.execute("SAVEPOINT s")
+    one.execute(f"UPDATE u SET name = {value} WHERE id = 1")
+    one.execute("ROLLBACK TO s")
+    one.execute("INSERT INTO plain VALUES ('the name is free', 1)")
+    filled.execute("UPDATE u SET name = 'c' WHERE id = 2")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_query_without_tables_has_nothing_to_lock(one: Connection) -> None:
+    assert query(one, "SELECT 1 FOR UPDATE") == [(1,)]
 
 
 def test_what_a_trigger_has_read_counts_once_it_is_seen(one: Connection, other: Connection) -> None:
