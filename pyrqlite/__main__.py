@@ -56,6 +56,12 @@ def _parser() -> argparse.ArgumentParser:
         default=30.0,
         help="how many seconds to wait for a node that is late (default: 30)",
     )
+    compare.add_argument(
+        "--watch",
+        type=float,
+        default=1.0,
+        help="for how many seconds to look for untracked tables that other programs write (default: 1)",
+    )
     cluster = commands.add_parser(
         "cluster",
         help="start a cluster on this machine, to try it out",
@@ -114,7 +120,13 @@ def _command(commands: Any, name: str, run: Any, help: str) -> argparse.Argument
 
 def _verify(options: argparse.Namespace) -> int:
     """Compare and print; return 0 if all nodes hold the same, else 1."""
-    report = verify(options.url, tables=options.table, most_rows=options.rows, wait=options.wait)
+    report = verify(
+        options.url,
+        tables=options.table,
+        most_rows=options.rows,
+        wait=options.wait,
+        watch=options.watch,
+    )
     print(report.as_json() if options.json else report)
     return 0 if report.equal else 1
 

@@ -23,15 +23,14 @@ from pyrqlite._engine.session import send_statements
 from pyrqlite._protocol.request import EXECUTE, Item, item
 from pyrqlite._transport.io import Kind
 from pyrqlite._verify.report import Member, Report, Row, TableReport
-from pyrqlite._verify.tables import COPY, SCHEMA, Key, Sql, Table, find_tables
+from pyrqlite._verify.tables import COPY, SCHEMA, Key, Sql, Table, end_of_piece, find_tables
+from pyrqlite._verify.untracked_writes import find_untracked
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, OperationalError, ProgrammingError
 from pyrqlite.options import Options, resolve
 
 Rows = list[tuple[Any, ...]]
 
-_MOST_ROWS = 5_000
-_MOST_BYTES = 1 << 20
 _TARGET = f"{EXECUTE}&transaction{REDIRECT}"
 
 
@@ -41,6 +40,7 @@ def verify(
     tables: Sequence[str] = (),
     most_rows: int = 20,
     wait: float = 30.0,
+    watch: float = 0.0,
     **options: Any,
 ) -> Report:
     """Compare what all nodes of a cluster hold with what its leader holds.
@@ -51,6 +51,7 @@ def verify(
         tables: compare these only.
         most_rows: how many rows that differ to keep of each table; all are counted.
         wait: how many seconds to wait for a node that is late in applying the log.
+        watch: for how many seconds to look for untracked tables that other programs write; 0 does not look.
 
     Raises:
         pyrqlite.OperationalError: the leader cannot be reached, or the user lacks a permission.
@@ -59,7 +60,7 @@ def verify(
     with ExitStack() as stack:
         connection = stack.enter_context(closing(Connection(resolved)))
         report = Report(_members(connection, wait))
-        leader = report.nodes[0]
+        leader, reader = report.nodes[0], connection
         if len(report.nodes) > 1 and leader.problem is None:
             readers = {
                 member.id: stack.enter_context(closing(_reader(resolved, member)))
@@ -68,6 +69,9 @@ def verify(
             comparison = _Comparison(connection, readers, report, most_rows, wait)
             stack.callback(comparison.drop_copy)
             comparison.run(tables)
+            reader = readers[leader.id]
+        if watch > 0:
+            report.untracked = find_untracked(connection, reader, tables, watch)
         return report
 
 
@@ -178,7 +182,7 @@ class _Comparison:
             end: Key | None = None
             for member in self._members(report):
                 with self._failures_of(member, report):
-                    end = self._end(member, table, after, end)
+                    end = end_of_piece(self._read(member, table.sizes(after, end))) or end
             query = table.rows(after, end)
             found: dict[str, Rows] = {}
             for member in self._members(report):
@@ -191,16 +195,6 @@ class _Comparison:
             if end is None:
                 return
             after = end
-
-    def _end(self, member: Member, table: Table, after: Key | None, end: Key | None) -> Key | None:
-        """Return the key that ends the piece, so that this node can send it at once."""
-        sizes = self._read(member, table.sizes(after, end, _MOST_ROWS))
-        total = 0
-        for *key, size in sizes:
-            total += size
-            if total > _MOST_BYTES:
-                return tuple(key)
-        return sizes[-1][:-1] if len(sizes) == _MOST_ROWS else end
 
     def _compare_contents(self, table: Table, report: TableReport) -> None:
         """Compare how often each row occurs in the complete table, whatever its rowid."""

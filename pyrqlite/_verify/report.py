@@ -108,12 +108,14 @@ class TableReport:
 class Report:
     """What the nodes hold, compared with what the leader holds, which is the first of `nodes`.
 
-    `schema` are the rows of sqlite_schema that differ.
+    `schema` are the rows of sqlite_schema that differ. `untracked` are the untracked tables that other programs
+    were seen to write; None if that could not be checked.
     """
 
     nodes: list[Member]
     schema: list[Row] = field(default_factory=list)
     tables: list[TableReport] = field(default_factory=list)
+    untracked: list[str] | None = field(default_factory=list)
 
     @property
     def compared(self) -> list[Member]:
@@ -149,6 +151,10 @@ class Report:
             role = " (leader)" if member.leader else "" if member.voter else " (read replica)"
             problem = f": NOT COMPARED, {member.problem}" if member.problem else ""
             yield f"node {member.id} at {member.address}{role}{problem}"
+        if self.untracked is None:
+            yield "Writes of other programs could not be checked: a script or a change of the schema ran meanwhile."
+        for name in self.untracked or ():
+            yield f"table {name}: another program writes it. Track it with `python -m pyrqlite track`."
         if len(self.nodes) < 2:
             yield "There is one node only: nothing to compare."
             return

@@ -17,6 +17,8 @@ from pyrqlite.errors import ProgrammingError
 Key = tuple[Any, ...]
 
 COPY = f"{INTERNAL_PREFIX}verify_"
+_MOST_ROWS = 5_000
+_MOST_BYTES = 1 << 20
 _ROWID_NAMES = ("rowid", "_rowid_", "oid")
 # Statistics are left out, since each node gathers its own.
 _TABLES = f"""
@@ -53,11 +55,11 @@ class Table:
         """Return a query for the rows after one key up to another, each as its order and its columns."""
         return self._select(_list((*self.order, *self.columns)), after, end)
 
-    def sizes(self, after: Key | None, end: Key | None, most: int) -> Sql:
-        """Return a query for the order and the approximate size of at most so many rows."""
+    def sizes(self, after: Key | None, end: Key | None) -> Sql:
+        """Return a query for the order and the approximate size of the next rows."""
         size = " + ".join(f"ifnull(length({_quoted(column)}), 0)" for column in self.columns)
         sql = self._select(f"{_list(self.order)}, {size}", after, end)
-        return Sql(f"{sql.text} LIMIT {most}", sql.values)
+        return Sql(f"{sql.text} LIMIT {_MOST_ROWS}", sql.values)
 
     def _select(self, items: str, after: Key | None, end: Key | None) -> Sql:
         order = _list(self.order)
@@ -72,6 +74,16 @@ class Table:
         where = f" WHERE {' AND '.join(terms)}" if terms else ""
         ordered = f" ORDER BY {order}" if order else ""
         return Sql(f"SELECT {items} FROM {self.source} AS t{where}{ordered}", tuple(values))
+
+
+def end_of_piece(sizes: Sequence[Key]) -> Key | None:
+    """Return the key that ends a piece, by the rows of `Table.sizes`; None if a node can send all at once."""
+    total = 0
+    for *key, size in sizes:
+        total += size
+        if total > _MOST_BYTES:
+            return tuple(key)
+    return sizes[-1][:-1] if len(sizes) == _MOST_ROWS else None
 
 
 def _list(columns: Sequence[str]) -> str:

@@ -51,7 +51,7 @@ def join_anew(
 ) -> None:
     """Do what `verify` prints for a node that differs."""
     capsys.readouterr()
-    assert main(["verify", cluster.leader().url]) == 1
+    assert main(["verify", cluster.leader().url, "--watch", "0"]) == 1
     lines = capsys.readouterr().out.splitlines()
     start = lines.index(
         f"To give {node.raft_address} the leader's data, let it join the cluster anew:"
@@ -116,7 +116,7 @@ def test_a_file_changed_by_hand(
     assert {tuple(row.name.values()) for row in report.schema} == {("index", "t_a"), ("view", "v")}
     assert report.complete
 
-    assert main(["verify", url, "--json", "--table", "t"]) == 1
+    assert main(["verify", url, "--json", "--table", "t", "--watch", "0"]) == 1
     [table] = json.loads(capsys.readouterr().out)["tables"]
     assert table["columns"] == {"a": 4}
     first = table["shown"][0]
@@ -124,7 +124,7 @@ def test_a_file_changed_by_hand(
     assert first["others"][node][:2] == [5, "other"]
 
     join_anew(empty_cluster, follower, capsys)
-    assert main(["verify", url]) == 0
+    assert main(["verify", url, "--watch", "0"]) == 0
 
 
 def test_clocks_and_a_restart(
@@ -262,12 +262,12 @@ def test_a_node_that_does_not_answer(
     try:
         addresses = ",".join(node.http_address for node in empty_cluster.nodes)
         url = f"http://{addresses}?timeout=0.3&discovery=false"
-        assert main(["verify", url]) == 1
+        assert main(["verify", url, "--watch", "0"]) == 1
         assert "NOT COMPARED, cannot be reached" in capsys.readouterr().out
     finally:
         follower.resume()
     empty_cluster.wait_ready()
-    assert main(["verify", leader.url]) == 0
+    assert main(["verify", leader.url, "--watch", "0"]) == 0
 
 
 def test_a_node_that_is_down(empty_cluster: RqlitedCluster) -> None:

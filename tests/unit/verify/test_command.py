@@ -68,6 +68,7 @@ def test_the_json_that_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFix
     assert report == {
         "equal": False,
         "complete": True,
+        "untracked": [],
         "nodes": [
             {
                 "id": f"n{number}",
