@@ -190,6 +190,8 @@ def write_many(
         if insert.numbers == [insert.given + 1]:
             statement, rows = with_key(insert.statement, insert.given + 1, "NULL"), [*values]
             unkeyed = insert
+            if options.queue or bulk_insert.packable(statement) is None:
+                statement = with_key(insert.statement, insert.given + 1, next_key(insert.table))
         else:
             keyed = yield from give_keys(session, insert, values)
             if keyed is not None:

@@ -70,6 +70,16 @@ def test_many_rows_of_another_client_keep_off_reserved_keys(
     assert query(other, "SELECT count(*) FROM s WHERE v > 0") == [(2099,)]
 
 
+@pytest.mark.parametrize(("value", "queue"), [("(SELECT ?)", False), ("?", True)])
+def test_rows_that_are_sent_one_by_one_keep_off_reserved_keys(
+    value: str, queue: bool, one: Connection, other: Connection
+) -> None:
+    one.execute("INSERT INTO t(a) VALUES (0)")
+    other.executemany(f"INSERT INTO t(a) VALUES ({value})", [(1,), (2,)], queue=queue, wait=queue)
+    one.commit()
+    assert query(other, "SELECT id, a FROM t") == [(1, 0), (2, 1), (3, 2)]
+
+
 def test_a_single_client_counts_from_one(one: Connection) -> None:
     assert [one.execute("INSERT INTO t(a) VALUES (1)").lastrowid for _ in range(9)] == [
         *range(1, 10)
