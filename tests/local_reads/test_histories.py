@@ -44,7 +44,7 @@ def test_is_serializable(
     workload.create(other)
     files = [node_file.acquire(each.options.local or "") for each in opened]
     before = sum(file.answers for file in files)
-    running = workload.clients(opened, seed, workload.GUARDED + workload.CHECKED, 15)
+    running = workload.clients(opened, seed, workload.OPERATIONS, 15)
     workload.interleave(running, seed)
     history = workload.history_of(running)
     assert check(history, workload.final(other), late_reads=True)

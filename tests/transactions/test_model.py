@@ -16,7 +16,7 @@ from tests.rqlited import RqlitedCluster
 from tests.transactions import workload
 from tests.transactions.clients import Connect, connecting, query, without_assertions
 from tests.transactions.histories import Anomaly, Transaction, check
-from tests.transactions.workload import CHECKED, GUARDED, clients, history_of, interleave
+from tests.transactions.workload import OPERATIONS, clients, history_of, interleave
 
 SEEDS = [1, 2, 3]
 
@@ -71,7 +71,7 @@ class TestInterleaved:
     @pytest.mark.parametrize("seed", SEEDS)
     def test_is_serializable(self, seed: int, connect: Connect, other: Connection) -> None:
         workload.create(other)
-        running = clients([connect() for _ in range(4)], seed, GUARDED + CHECKED, 15)
+        running = clients([connect() for _ in range(4)], seed, OPERATIONS, 15)
         interleave(running, seed)
         history = history_of(running)
         committed = sum(transaction.committed for transaction in history)
@@ -84,7 +84,7 @@ class TestInterleaved:
         self, seed: int, connect: Connect, other: Connection
     ) -> None:
         workload.create(other)
-        running = clients([connect() for _ in range(4)], seed, GUARDED + CHECKED, 15)
+        running = clients([connect() for _ in range(4)], seed, OPERATIONS, 15)
         with without_assertions():
             interleave(running, seed)
         assert sum(client.conflicts for client in running) == 0
@@ -107,7 +107,7 @@ def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
 
 def check_threads(connections: Sequence[Connection], seed: int, transactions: int) -> None:
     """Clients that run freely."""
-    running = clients(connections, seed, GUARDED, transactions)
+    running = clients(connections, seed, OPERATIONS, transactions)
     in_threads([lambda client=client: list(client.steps) and None for client in running])  # type: ignore[misc]
     history = history_of(running)
     assert sum(transaction.committed for transaction in history) >= len(connections)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection
-from tests.transactions.clients import Connect, query
+from tests.transactions.clients import Connect, counting, query
 
 SCHEMA = """
 CREATE TABLE author (id INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT, name VARCHAR(50) NOT NULL UNIQUE,
@@ -112,6 +112,25 @@ def test_two_at_once_do_not_conflict(
     one.commit()
     another.commit()
     assert query(library, "SELECT count(*) FROM book_tags") != [(0,)]
+
+
+def test_get_change_commit_is_one_write(library: Connection, one: Connection) -> None:
+    query(one, "SELECT book.id, book.title FROM book WHERE book.id = ?", 10)
+    sent = counting(one)
+    one.execute("UPDATE book SET title=? WHERE book.id = ?", ("new", 10))
+    assert sent.paths == []
+    one.commit()
+    assert [path for path in sent.paths if path != "/db/query"] == ["/db/execute"]
+
+
+def test_a_loop_of_writes_needs_few_requests(one: Connection) -> None:
+    sent = counting(one)
+    for _ in range(100):
+        key = one.execute("INSERT INTO t(a) VALUES (NULL)").lastrowid
+        one.execute("INSERT INTO t(a) VALUES (?)", (key,))
+        one.execute("UPDATE t SET b = 'x' WHERE id = ?", (key,))
+    one.commit()
+    assert len(sent.paths) < 50
 
 
 def test_inserts_into_tables_without_integer_keys_do_not_conflict(

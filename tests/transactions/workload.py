@@ -113,10 +113,10 @@ def _seen_and_undone(
     connection.execute("RELEASE s")
 
 
-GUARDED: tuple[Operation, ...] = (
+OPERATIONS: tuple[Operation, ...] = (
     _read, _read, _read_many, _append, _overwrite, _append_returning, _upsert, _undone,
+    _read_expression, _append_by_expression, _seen_and_undone,
 )  # fmt: skip
-CHECKED: tuple[Operation, ...] = (_read_expression, _append_by_expression, _seen_and_undone)
 
 
 class Client:

@@ -41,8 +41,6 @@ SCHEMA = Database(
         ("DELETE FROM parents WHERE id = 1", "parents children", "parents children", False),
         ("SELECT only_there(a COLLATE unknown) FROM log", "log", "", True),
         ("SELECT seq FROM sqlite_sequence", "sqlite_sequence parents", "", True),
-        ("SELECT x FROM parents JOIN children USING (id)", "parents children", "", True),
-        ("SELECT count(*) FROM parents NATURAL JOIN children", "parents children", "", True),
         ("SELECT * FROM sqlite_schema", "sqlite_master", "", True),
     ],
 )
@@ -55,7 +53,13 @@ def test_footprints(sql: str, read: str, written: str, is_direct: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    "sql", ["INSERT INTO a SELECT * FROM b", "SELECT 1 FROM w", "DELETE FROM c"]
+    "sql",
+    [
+        "INSERT INTO a SELECT * FROM b",
+        "SELECT 1 FROM a NATURAL JOIN b",
+        "SELECT 1 FROM w",
+        "DELETE FROM c",
+    ],
 )
 def test_reads_that_sqlite_does_not_report(sql: str) -> None:
     database = Database(
