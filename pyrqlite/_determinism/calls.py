@@ -51,7 +51,7 @@ def calls_in(statement: Statement) -> Calls:
     """Return the calls in a statement; none if it only defines what is evaluated later."""
     if not may_have_calls(statement.text):
         return _NONE
-    places = _Places(statement)
+    places = Places(statement)
     numbers = {token.start: number for number, token in statement.placeholders.occurrences}
     calls = list(find_calls(statement.tokens, numbers, places.names))
     if not calls:
@@ -66,7 +66,7 @@ def calls_in(statement: Statement) -> Calls:
     )
 
 
-class _Places:
+class Places:
     """Walks over the clauses of a statement and notes at what kind of place each token is.
 
     `repeated` is true for a token that may be evaluated for more than one row or more than once, `names` if only

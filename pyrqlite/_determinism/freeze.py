@@ -121,8 +121,6 @@ def freeze_rows(
     All rows share one time. Each gets random values of its own, as further values after those that it has.
     `original` and errors are as for `freeze`.
     """
-    if not calls_in(statement).all:
-        return FrozenRows(statement.text, list(rows))
     work = _Freezer(statement, context, original)
     drawn: list[SqlCall] = []
     added: dict[int, int] = {}
@@ -134,6 +132,9 @@ def freeze_rows(
 
     randoms = work.randoms(add_placeholder)
     numbering = _keep_numbers(statement.placeholders, (), added)
+    occurrences = statement.placeholders.occurrences
+    if any(token.text[0] != "?" for _, token in occurrences):  # the rows have no names any more
+        numbering = [Edit(token.start, token.end, f"?{number}") for number, token in occurrences]
     if numbering:
         randoms = [edit._replace(text=f"?{added[edit.start]}") for edit in randoms]
     edits = work.implicit_values() + randoms + numbering

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from pyrqlite._determinism.calls import Calls, calls_in
 from pyrqlite._determinism.defaults import complete
 from pyrqlite._determinism.freeze import ConnectionValues, Context, freeze, freeze_rows
+from pyrqlite._determinism.stored_times import replace_stored_now
 from pyrqlite._determinism.warnings import Cause, write_causes
 from pyrqlite._engine.schema import current_schema, learn_columns
 from pyrqlite._engine.session import CallOptions, Session
@@ -97,7 +98,7 @@ def _complete(
 
 @cached_by_schema
 def _analyse(statement: Statement, schema: Schema) -> tuple[Sequence[Cause], Statement, Calls]:
-    completed = complete(statement, schema)
+    completed = replace_stored_now(complete(statement, schema), schema)
     return write_causes(statement, schema), completed, calls_in(completed)
 
 

@@ -14,7 +14,14 @@ from pyrqlite._engine.prepare import Prepared, prepare, prepare_rows
 from pyrqlite._engine.savepoints import rollback
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
-from pyrqlite._engine.write import counts, many_items, names_of_rows, returned, returning_text
+from pyrqlite._engine.write import (
+    counts,
+    listed_items,
+    names_of_rows,
+    packed_items,
+    returned,
+    returning_text,
+)
 from pyrqlite._protocol.request import Item, item
 from pyrqlite._protocol.response import Result
 from pyrqlite._protocol.returning import makes_key, makes_rowid, pack_returning
@@ -321,7 +328,7 @@ def _write_many(
 ) -> Flow[Outcome]:
     statement, rows, keys, own_key = keyed
     prepared = prepare_rows(session, statement, rows, options, schema)
-    items = many_items(session, prepared, replace(options, queue=False))
+    items = packed_items(session, prepared) or listed_items(session, prepared)
     find_names = names_of_rows(prepared)
     is_observed = not session.work.is_pipelined
     write = Write(

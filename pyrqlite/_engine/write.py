@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Sequence
 from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
@@ -190,14 +189,16 @@ def write_many(
         if insert.numbers == [insert.given + 1]:
             statement, rows = with_key(insert.statement, insert.given + 1, "NULL"), [*values]
             unkeyed = insert
-            if options.queue or bulk_insert.packable(statement) is None:
-                statement = with_key(insert.statement, insert.given + 1, next_key(insert.table))
         else:
             keyed = yield from give_keys(session, insert, values)
             if keyed is not None:
                 statement, rows = keyed.statement, [*keyed.values]
     prepared = prepare_rows(session, statement, rows, options, schema)
-    items = many_items(session, prepared, options, unkeyed)
+    items = None if options.queue else packed_items(session, prepared, unkeyed)
+    if items is None and unkeyed is not None:
+        statement = with_key(unkeyed.statement, unkeyed.given + 1, next_key(unkeyed.table))
+        prepared = prepare_rows(session, statement, rows, options, schema)
+    items = items or listed_items(session, prepared)
     if not items:
         return Outcome(rowcount=0)
     names = names_of_rows(prepared)(prepared.schema)
@@ -211,29 +212,24 @@ def write_many(
     return outcome
 
 
-def many_items(
-    session: Session,
-    prepared: PreparedRows,
-    options: CallOptions,
-    unkeyed: UnkeyedInsert | None = None,
-) -> list[Item]:
-    """Return the statements for many rows: a few packed ones if they mean the same, else one for each row.
+def packed_items(
+    session: Session, prepared: PreparedRows, unkeyed: UnkeyedInsert | None = None
+) -> list[Item] | None:
+    """Return a few packed statements for many rows; None if they would not mean the same.
 
     If SQLite makes the keys of an `unkeyed` INSERT, NULL is the last value of a row.
     """
     statement, rows, limit = prepared.statement, prepared.rows, session.options.max_request_bytes
-    how = None if options.queue else bulk_insert.packable(statement)
-    if how is not None:
-        with suppress(bulk_insert.NotPackable):
-            if unkeyed is None:
-                return [*bulk_insert.pack(how, statement, rows, adapt, limit=limit)]
-            key, skips = next_key(unkeyed.table), unkeyed.may_skip_rows
-            return [
-                *bulk_insert.pack(
-                    how, statement, rows, adapt, limit=limit, first_key=key, skips_rows=skips
-                )
-            ]
-    return _listed(statement, rows, limit)
+    how = bulk_insert.packable(statement)
+    if how is None:
+        return None
+    pack = partial(bulk_insert.pack, how, statement, rows, adapt, limit=limit)
+    try:
+        if unkeyed is None:
+            return [*pack()]
+        return [*pack(first_key=next_key(unkeyed.table), skips_rows=unkeyed.may_skip_rows)]
+    except bulk_insert.NotPackable:
+        return None
 
 
 def names_of_rows(prepared: PreparedRows) -> FindNames:
@@ -259,11 +255,11 @@ def _count(result: Result) -> int:
     return result.rows_affected if result.columns is None else len(result.values)
 
 
-def _listed(statement: Statement, rows: Iterable[Parameters], limit: int) -> list[Item]:
+def listed_items(session: Session, prepared: PreparedRows) -> list[Item]:
     """Return one statement for each row."""
     items: list[Item] = []
-    size = 0
-    for row in rows:
+    statement, size, limit = prepared.statement, 0, session.options.max_request_bytes
+    for row in prepared.rows:
         bound = bind(statement.placeholders.arrange(row), adapt)
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
         items.append(item(text, bound.values))

@@ -109,7 +109,7 @@ class Argument:
         if self.is_single:
             return found
         if self.has_columns:
-            # What a column holds is its owner's affair, but a literal beside it counts.
+            # What a column holds is not known here, but a literal beside it counts.
             is_doubtful = found is not Meaning.OTHER
         else:
             letters = set("".join(map(_text, parts)))
@@ -161,6 +161,13 @@ def find_calls(
     `numbers` gives the number of each placeholder by its start in the text. `names` is true at the indexes of
     tokens that can only be names.
     """
+    return (call for call in find_all_calls(tokens, numbers, names) if call.source)
+
+
+def find_all_calls(
+    tokens: Sequence[Token], numbers: Mapping[int, int] | None = None, names: Sequence[int] = ()
+) -> Iterator[SqlCall]:
+    """Do the same, with the calls of date functions that depend on data only."""
     for index, token in enumerate(tokens):
         if token.kind not in (Kind.WORD, Kind.QUOTED) or (name := fold(token.name)) not in _SOURCES:
             continue
@@ -205,7 +212,7 @@ def _call(
         source |= Source.CLOCK
     if any(modifier.meaning() is not Meaning.OTHER for modifier in modifiers):
         source |= Source.ZONE
-    return SqlCall(name, index, end + 1, source, times, modifiers) if source else None
+    return SqlCall(name, index, end + 1, source, times, modifiers)
 
 
 def _arguments(tokens: Sequence[Token], start: int, stop: int) -> list[tuple[int, int]]:

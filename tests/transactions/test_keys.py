@@ -80,6 +80,16 @@ def test_rows_that_are_sent_one_by_one_keep_off_reserved_keys(
     assert query(other, "SELECT id, a FROM t") == [(1, 0), (2, 1), (3, 2)]
 
 
+def test_values_that_cannot_be_packed_keep_off_reserved_keys(
+    one: Connection, other: Connection
+) -> None:
+    one.execute("INSERT INTO t(a) VALUES (0)")
+    values = ["a\0b", b"1", float("inf")]
+    other.executemany("INSERT INTO t(a) VALUES (?)", [(value,) for value in values])
+    one.commit()
+    assert query(other, "SELECT id, a FROM t") == [*enumerate([0, *values], 1)]
+
+
 def test_a_single_client_counts_from_one(one: Connection) -> None:
     assert [one.execute("INSERT INTO t(a) VALUES (1)").lastrowid for _ in range(9)] == [
         *range(1, 10)

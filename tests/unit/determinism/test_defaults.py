@@ -215,7 +215,7 @@ def test_many_rows_get_the_instant_as_a_constant_and_random_values_as_parameters
     completed = complete(parse("INSERT INTO chance(id) VALUES (:id)"), SCHEMA)
     rows = freeze_rows(completed, [[1], [2]], Context(NOON, random.Random(1).randbytes))
     assert rows.text == (
-        'INSERT INTO chance(id, "token", "n") VALUES (:id, (lower ( hex ( ? ) )), (?))'
+        'INSERT INTO chance(id, "token", "n") VALUES (?1, (lower ( hex ( ?2 ) )), (?3))'
     )
     connection = database()
     connection.executemany(rows.text, rows.rows)

@@ -1,0 +1,77 @@
+"""If a row has the text 'now', date functions of writes get the client's time and not that of each node."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pyrqlite import Connection
+from tests.transactions.clients import Connect
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+
+DAYS = {
+    "now": "1970-01-02",
+    "NoW\0x": "1970-01-02",
+    b"now": "1970-01-02",
+    "subsec": "1970-01-02",
+    "2020-05-06": "2020-05-06",
+    2451545.0: "2000-01-01",
+    "no": None,
+    None: None,
+}
+
+
+@pytest.fixture(params=[False, True], ids=["transaction", "autocommit"])
+def filled(connect: Connect, request: pytest.FixtureRequest) -> Connection:
+    connection = connect(autocommit=request.param, clock=lambda: 86_400.0)
+    connection.execute("CREATE TABLE event (id INTEGER PRIMARY KEY, at, day)")
+    connection.executemany("INSERT INTO event (at) VALUES (?)", [(at,) for at in DAYS])
+    connection.commit()
+    return connection
+
+
+@pytest.mark.parametrize("is_many", [False, True])
+@pytest.mark.parametrize(
+    ("sql", "parameters"),
+    [
+        ("UPDATE event SET day = date(at)", ()),
+        ('UPDATE event SET day = strftime(?, "at")', ("%Y-%m-%d",)),
+        ("UPDATE event SET day = date(datetime(event.at))", ()),
+        ("UPDATE event SET day = date(coalesce(?, at)) WHERE id > ?", (None, 0)),
+        ("UPDATE event SET day = date(coalesce(:a, at)) WHERE id > :b", {"a": None, "b": 0}),
+        ("REPLACE INTO event SELECT id, at, date(max(at)) FROM event GROUP BY id ORDER BY id", ()),
+    ],
+)
+def test_it_is_the_time_of_the_client(
+    filled: Connection, sql: str, parameters: Any, is_many: bool
+) -> None:
+    if is_many:
+        filled.executemany(sql, [parameters])
+    else:
+        filled.execute(sql, parameters)
+    filled.commit()
+    assert dict(filled.execute("SELECT at, day FROM event")) == DAYS
+
+
+def test_expressions_of_indexes_and_names_of_columns_stay(filled: Connection) -> None:
+    filled.executescript("CREATE UNIQUE INDEX one_a_day ON event (date(day))")
+    cursor = filled.execute(
+        "INSERT INTO event (day) VALUES ('2020-05-06') ON CONFLICT (date(day)) DO NOTHING RETURNING time(at)"
+    )
+    assert cursor.column_names == ("time(at)",)
+    filled.commit()
+
+
+def test_named_values_of_many_rows_beside_a_clock(filled: Connection) -> None:
+    filled.executemany("UPDATE event SET day = date('now') WHERE id = :id", [{"id": 1}])
+    filled.executemany("INSERT INTO event VALUES (:id, :at, date())", [{"id": 20, "at": 1}])
+    filled.executemany("UPDATE event SET at = :2, day = date() WHERE id = :1", [(2, 3)])
+    filled.commit()
+    assert filled.execute("SELECT id FROM event WHERE day NOTNULL").fetchall() == [
+        (1,),
+        (2,),
+        (20,),
+    ]
