@@ -27,7 +27,7 @@ from pyrqlite._forks import with_lock
 from pyrqlite._observer import observed
 from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow
-from pyrqlite._watching import wake_watches
+from pyrqlite._watch import wake_watches
 from pyrqlite.errors import (
     InterfaceError,
     OperationalError,

@@ -27,7 +27,7 @@ from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow
-from pyrqlite._watching import Watch
+from pyrqlite._watch import Watch
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.options import Options, check_policy, takes_options

@@ -12,8 +12,7 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
 from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._engine.write import check_all
-from pyrqlite._protocol.request import EXECUTE, Item
-from pyrqlite._protocol.response import Answer, Result
+from pyrqlite._protocol.messages import EXECUTE, Answer, Item, Result
 from pyrqlite._transaction import lock_queue, versions
 from pyrqlite._transaction.driver_tables import QUEUE
 from pyrqlite._transaction.log import Log, Observation

@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._engine.session import Session, send_repeatable
-from pyrqlite._protocol.request import REQUEST, Item, item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import REQUEST, Item, Result, item
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow

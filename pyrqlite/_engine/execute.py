@@ -39,10 +39,10 @@ def execute(
     session: Session, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement."""
-    statement, work = parse(sql), session.work
-    if statement.is_stateless and not (
-        session.state.settings or options.queue or work.log or work.is_always_open
-    ):
+    work = session.work
+    has_state = work.log is not None or work.is_always_open or session.state.settings
+    statement = parse(sql)
+    if statement.is_stateless and not (has_state or options.queue):
         query = statement.bind(statement.placeholders.arrange(parameters))
         return read(session, query, options)
     return _execute_with_state(session, statement, parameters, options)

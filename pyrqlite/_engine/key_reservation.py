@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from pyrqlite._engine.prepare import Prepared, prepare
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import CallOptions, Session, send_repeatable
-from pyrqlite._protocol.request import REQUEST
+from pyrqlite._protocol.messages import REQUEST
 from pyrqlite._sql.parameters import apply_templates
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement, cached, parse

@@ -11,8 +11,7 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.request import REQUEST, Item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import REQUEST, Item, Result
 from pyrqlite._transaction import lock_queue
 from pyrqlite._transaction.driver_tables import QUEUE
 from pyrqlite._transaction.log import Isolation, Log

@@ -13,6 +13,7 @@ from pyrqlite._engine.local_read import options_after, read_local, refresh_local
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_statements
 from pyrqlite._protocol.columns import count_columns, known_columns, shows_columns
+from pyrqlite._protocol.messages import EXPLAIN, QUERY, Answer, Item, Result, decode_rows, item
 from pyrqlite._protocol.packed_read import (
     PROBE,
     PROBE_ANSWERS,
@@ -20,10 +21,8 @@ from pyrqlite._protocol.packed_read import (
     OldSchema,
     PackedRead,
     TooManyTerms,
+    WrongForm,
 )
-from pyrqlite._protocol.packed_values import WrongForm
-from pyrqlite._protocol.request import EXPLAIN, QUERY, Item, item
-from pyrqlite._protocol.response import Answer, Result, decode_rows
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transaction import versions

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pyrqlite._cluster.send import send_request
 from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._protocol import json_codec, response
-from pyrqlite._protocol.request import PARSE
+from pyrqlite._protocol.messages import PARSE, dumps, parse_answer
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow, Kind, Request
 from pyrqlite.errors import NotSupportedError, OperationalError
@@ -43,12 +42,12 @@ def check_understood(
 
 
 def _send_to_parser(session: Session, text: str, options: CallOptions) -> Flow[str]:
-    request = Request("POST", PARSE, json_codec.dumps([text]), Kind.ADMIN, timeout=options.timeout)
+    request = Request("POST", PARSE, dumps([text]), Kind.ADMIN, timeout=options.timeout)
     try:
         answer = yield from send_request(session.cluster, request)
     except OperationalError as error:
         if error.http_status in (401, 404) or _NOT_WRITTEN in str(error):
             return ""
         raise
-    results = response.parse(answer.body).results
+    results = parse_answer(answer.body).results
     return (results[0].error or "") if results else ""

@@ -6,8 +6,7 @@ from collections.abc import Sequence
 
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.session import Session, send_query
-from pyrqlite._protocol.request import Item
-from pyrqlite._protocol.response import Result, first_error
+from pyrqlite._protocol.messages import Item, Result, first_error
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
 from pyrqlite._sql.tokens import quote_name
 from pyrqlite._transaction.versions import CLOCK

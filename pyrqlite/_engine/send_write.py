@@ -38,8 +38,7 @@ from pyrqlite._engine.session import (
     send_repeatable,
     send_statements,
 )
-from pyrqlite._protocol.request import EXECUTE, REQUEST, Item, item
-from pyrqlite._protocol.response import Answer, Result, first_error
+from pyrqlite._protocol.messages import EXECUTE, REQUEST, Answer, Item, Result, first_error, item
 from pyrqlite._transaction import tracking, versions
 from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._transaction.row_keys import FORGET_ROW_KEYS

@@ -18,10 +18,16 @@ from pyrqlite._cluster.send import (
     unknown_outcome,
 )
 from pyrqlite._engine.database import Database
-from pyrqlite._protocol import json_codec, response
 from pyrqlite._protocol.errors import is_sqlite_error
-from pyrqlite._protocol.request import EXECUTE, QUERY, Item
-from pyrqlite._protocol.response import first_error
+from pyrqlite._protocol.messages import (
+    EXECUTE,
+    QUERY,
+    Answer,
+    Item,
+    dumps,
+    first_error,
+    parse_answer,
+)
 from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow, Kind, Request
 from pyrqlite.errors import InterfaceError, InternalError
@@ -207,17 +213,17 @@ class Session:
 
 def send_statements(
     session: Session, target: str, items: Sequence[Item], timeout: float | None, kind: Kind
-) -> Flow[response.Answer]:
+) -> Flow[Answer]:
     """Send statements and return the answer.
 
     Raises the error of the request as a whole; those of statements are in their results.
     """
-    request = Request("POST", target, json_codec.dumps(items), kind, timeout)
+    request = Request("POST", target, dumps(items), kind, timeout)
     if session.cluster.log_values:
         logger.debug("%s %s: %s", request.method, target, (request.body or b"").decode())
     answered = yield from send_request(session.cluster, request)
     try:
-        answer = response.parse(answered.body)
+        answer = parse_answer(answered.body)
     except InternalError as error:
         if kind.repeatable:
             error.node = str(answered.node)
@@ -234,17 +240,13 @@ def send_statements(
     return answer
 
 
-def send_query(
-    session: Session, items: Sequence[Item], level: str = "weak"
-) -> Flow[response.Answer]:
+def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
     target = f"{QUERY}&transaction&level={level}{REDIRECT}"
     return send_statements(session, target, items, session.options.timeout, Kind.READ)
 
 
-def send_repeatable(
-    session: Session, items: Sequence[Item], target: str = EXECUTE
-) -> Flow[response.Answer]:
+def send_repeatable(session: Session, items: Sequence[Item], target: str = EXECUTE) -> Flow[Answer]:
     """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost."""
     target, timeout = f"{target}{REDIRECT}", session.options.timeout
     return send_statements(session, target, items, timeout, Kind.REPEATABLE_WRITE)

@@ -18,10 +18,9 @@ from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction_write import write_in
-from pyrqlite._protocol.packed_read import columns_query
-from pyrqlite._protocol.packed_values import HEX, unpack_columns
-from pyrqlite._protocol.request import Item, item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.columns import HEX
+from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.packed_read import columns_query, unpack_columns
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, sees_writes, shows_schema

@@ -22,8 +22,7 @@ from pyrqlite._engine.write import (
     returned,
     returning_text,
 )
-from pyrqlite._protocol.request import Item, item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._protocol.returning import makes_key, makes_rowid, pack_returning
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold

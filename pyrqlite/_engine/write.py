@@ -23,8 +23,18 @@ from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_repeatable
 from pyrqlite._protocol import bulk_insert
-from pyrqlite._protocol.request import EXECUTE, EXECUTE_RETURNING, PARSED, UNTOUCHED, Item, item
-from pyrqlite._protocol.response import Answer, Result, decode_rows, first_error
+from pyrqlite._protocol.messages import (
+    EXECUTE,
+    EXECUTE_RETURNING,
+    PARSED,
+    UNTOUCHED,
+    Answer,
+    Item,
+    Result,
+    decode_rows,
+    first_error,
+    item,
+)
 from pyrqlite._protocol.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold

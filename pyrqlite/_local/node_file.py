@@ -26,10 +26,8 @@ from time import monotonic
 from typing import Any, TypeVar
 
 from pyrqlite._forks import with_lock
-from pyrqlite._protocol.columns import known_columns
-from pyrqlite._protocol.packed_values import EXACT
-from pyrqlite._protocol.request import Item
-from pyrqlite._protocol.response import Result, Rows
+from pyrqlite._protocol.columns import EXACT, known_columns
+from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transaction import versions

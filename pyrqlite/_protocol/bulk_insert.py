@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any
 
-from pyrqlite._protocol import json_codec
+from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.parameters import Adapt, Parameters, checked, int_too_large
 from pyrqlite._sql.statement import Statement, cached
@@ -125,7 +125,7 @@ def pack(
     size = 0
     for chunk in _chunks(rows):
         fit, contents = _fit_rows(statement, chunk, adapt)
-        text = json_codec.dumps(fit).decode()
+        text = dumps(fit).decode()
         size += len(text)
         if size > limit:
             raise too_large(limit)

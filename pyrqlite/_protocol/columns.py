@@ -1,16 +1,31 @@
-"""The columns of a query, as far as its text and the schema tell them: number, names, declared types."""
+"""The columns of a query, as far as its text and the schema tell them: names, types, how to pack values."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from pyrqlite._protocol.packed_values import EXACT, PLAIN, STORED
 from pyrqlite._sql.identifiers import ends_operand, fold, is_name
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.select import cores, split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, cached, closing
 from pyrqlite._sql.tokens import Kind, Token, quote_name
+
+# SQL for a value inside a JSON array; `{0}` is the value.
+#
+# A number or NULL.
+PLAIN = "{0}"
+# A stored value: no function has made it, so SQLite does not take a text for JSON. A list of one marks a blob.
+STORED = "CASE typeof({0}) WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
+# Any value: `||''` removes the mark by which SQLite takes a text for JSON.
+EXACT = (
+    "CASE typeof({0}) WHEN 'text' THEN {0}||'' WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
+)
+# Any value, for texts that may be invalid UTF-8: they travel as hex too, marked by a list of two.
+HEX = (
+    "CASE typeof({0}) WHEN 'text' THEN json_array(hex({0}),0) "
+    "WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
+)
 
 _VERSION_QUERY = "SELECT schema_version FROM pragma_schema_version"
 SCHEMA_VERSION = f"({_VERSION_QUERY})"

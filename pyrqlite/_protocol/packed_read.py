@@ -5,7 +5,7 @@ For a query Q of n columns the request holds
     WITH _pyrqlite_q(c1, ..., cn) AS (Q LIMIT -1)
       SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
 
-where e() is one of the expressions of `packed_values`. If text and schema do not tell the names and declared types
+where e() is one of the expressions of `columns.py`. If text and schema do not tell the names and declared types
 of the columns, two statements precede it in the same snapshot (and if the schema tells them, the query has one more
 column, the version of the schema):
 
@@ -16,16 +16,15 @@ column, the version of the schema):
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain
+from typing import Any
 
-from pyrqlite._protocol.columns import SCHEMA_VERSION, ResultColumns
+from pyrqlite._protocol.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.packed_values import EXACT, HEX, WrongForm, unpack_columns, unpack_rows
-from pyrqlite._protocol.request import Item, item
-from pyrqlite._protocol.response import Result, Rows
+from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
 from pyrqlite._sql.statement import Query, Statement, cached
-from pyrqlite.errors import DataError
+from pyrqlite.errors import DataError, OperationalError
 from pyrqlite.types import Value
 
 RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
@@ -33,6 +32,18 @@ RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
 PROBE = "SELECT json_array(0.1+0.2, 9e999, -9e999)"
 PROBE_ANSWERS = ("[0.30000000000000004,9.0e+999,-9.0e+999]", "[0.30000000000000004,9e999,-9e999]")
 _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has")
+
+
+class WrongForm(Exception):
+    """The query has to be sent in another form: it has another number of columns, or its values need other SQL.
+
+    They need HEX if a text holds U+FFFD: it is in the data, or the server has put it in place of invalid UTF-8.
+    """
+
+    def __init__(self, width: int, packing: str) -> None:
+        super().__init__(width, packing)
+        self.width = width
+        self.packing = packing
 
 
 class OldSchema(Exception):
@@ -169,3 +180,44 @@ def _ends_in_values(statement: Statement) -> bool:
         if token.keyword in ("SELECT", "VALUES"):
             last = token.keyword
     return last == "VALUES"
+
+
+def unpack_columns(texts: Sequence[str], columns: Sequence[tuple[str, str]]) -> Rows:
+    """Return the rows, given a JSON array for each of the `columns` (names and declared types).
+
+    Raises WrongForm if only HEX can tell what a text is, and OperationalError for invalid UTF-8 in HEX.
+    """
+    packed = f"[{','.join(texts)}]"
+    if "\ufffd" in packed:
+        raise WrongForm(len(columns), HEX)
+    values: list[list[Any]] = loads(packed)
+    for index, text in enumerate(texts):
+        # JSON escapes quotes inside strings, so these can only begin a list, which marks a value.
+        if ',["' in text or text.startswith('[["'):
+            name = columns[index][0]
+            values[index] = [_decode_marked(value, name) for value in values[index]]
+    return list(zip(*values, strict=True))
+
+
+def unpack_rows(texts: Iterable[str]) -> Rows:
+    """Return the rows, given a JSON array for each. Invalid UTF-8 shows as U+FFFD."""
+    rows = loads(f"[{','.join(texts)}]")
+    return [
+        tuple([_decode_marked(value) for value in row] if list in map(type, row) else row)
+        for row in rows
+    ]
+
+
+def _decode_marked(value: Any, column: str = "") -> Any:
+    if type(value) is not list:
+        return value
+    data = bytes.fromhex(value[0])
+    if len(value) == 1:
+        return data
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        shown = data.decode(errors="backslashreplace")
+        raise OperationalError(
+            f"Could not decode to UTF-8 column {column!r} with text {shown!r}: read it as CAST({column} AS BLOB)"
+        ) from None

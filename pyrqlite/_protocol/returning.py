@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._protocol import packed_values
 from pyrqlite._protocol.bulk_insert import is_deterministic
-from pyrqlite._protocol.columns import split_alias
-from pyrqlite._protocol.response import Rows
+from pyrqlite._protocol.columns import EXACT, split_alias
+from pyrqlite._protocol.messages import Rows
+from pyrqlite._protocol.packed_read import unpack_rows
 from pyrqlite._sql.dml import parse_insert, target
 from pyrqlite._sql.identifiers import fold, is_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
@@ -33,7 +33,7 @@ class PackedReturning:
 
     def rows(self, texts: Sequence[str]) -> tuple[Rows, int | None]:
         """Return the rows in these texts, and the rowid of the last one."""
-        rows = packed_values.unpack_rows(texts)
+        rows = unpack_rows(texts)
         if not self.with_rowid:
             return rows, None
         return [row[:-1] for row in rows], rows[-1][-1] if rows else None
@@ -57,7 +57,7 @@ def _pack_returning(statement: Statement, schema: Schema) -> PackedReturning | N
     cells = _cells(statement, statement.returning + 1, table)
     if cells is None or len(cells) > _MOST_COLUMNS:
         return None
-    values = [packed_values.EXACT.format(cell.sql) for cell in cells]
+    values = [EXACT.format(cell.sql) for cell in cells]
     rowid = table.rowid_name if makes_rowid(statement, schema) else None
     if rowid is not None:
         values.append(_qualify(table, rowid))

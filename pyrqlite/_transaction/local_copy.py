@@ -12,8 +12,7 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, Self
 
-from pyrqlite._protocol.request import Item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement, StatementKind

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from pyrqlite._forks import with_lock
-from pyrqlite._protocol.request import Item, item
+from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._transaction.driver_tables import QUEUE
 

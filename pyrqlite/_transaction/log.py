@@ -10,8 +10,7 @@ from time import monotonic
 from typing import Any, NamedTuple
 
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.request import Item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._transaction.local_copy import LocalCopy

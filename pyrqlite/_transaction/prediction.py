@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from pyrqlite._protocol.request import Item, item
+from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table

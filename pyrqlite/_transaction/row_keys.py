@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from pyrqlite._forks import with_lock
-from pyrqlite._protocol.request import Item, item
+from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.dml import Insert, parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, cached_by_schema, written_table

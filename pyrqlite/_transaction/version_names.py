@@ -18,7 +18,7 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from pyrqlite._protocol.request import Item, item
+from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import bind_stored
@@ -289,10 +289,12 @@ class _Narrow:
                 return None
             if not prefixes:
                 return Names(reads, nothing, tables, nothing)
-            asked, templates = bind_stored([operand.value(values) for operand in found.operands])
-            if templates:
+            bound = bind_stored([operand.value(values) for operand in found.operands])
+            if bound.templates:
                 return None  # the server would take a text for a blob
-            return Names(reads | unnamed, nothing, tables, nothing, item(text, asked), prefixes)
+            return Names(
+                reads | unnamed, nothing, tables, nothing, item(text, bound.values), prefixes
+            )
 
         return names
 

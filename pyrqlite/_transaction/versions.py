@@ -16,9 +16,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from pyrqlite._forks import with_lock
-from pyrqlite._protocol import json_codec
-from pyrqlite._protocol.request import Item, item
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import Item, Result, dumps, item
 from pyrqlite._transaction.driver_tables import VERSIONS
 from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, SCHEMA
 
@@ -151,7 +149,7 @@ def newer_names(observed: Mapping[str, int]) -> Item:
 
 
 def _json(value: Sequence[str] | Mapping[str, int]) -> str:
-    return json_codec.dumps(value).decode()
+    return dumps(value).decode()
 
 
 def is_conflict(error: str | None) -> bool:

@@ -20,7 +20,7 @@ from typing import Any
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.session import send_statements
-from pyrqlite._protocol.request import EXECUTE, Item, item
+from pyrqlite._protocol.messages import EXECUTE, Item, item
 from pyrqlite._transport.io import Kind
 from pyrqlite._verify.report import Member, Report, Row, TableReport
 from pyrqlite._verify.tables import COPY, SCHEMA, Key, Sql, Table, end_of_piece, find_tables

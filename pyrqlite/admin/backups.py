@@ -10,9 +10,8 @@ from urllib.parse import quote
 from pyrqlite._cluster.send import REDIRECT, send_request, unknown_outcome
 from pyrqlite._engine.session import Session, send_statements
 from pyrqlite._engine.write import invalidate_transactions
-from pyrqlite._protocol import response as wire
 from pyrqlite._protocol.errors import request_error
-from pyrqlite._protocol.request import REQUEST, Item
+from pyrqlite._protocol.messages import REQUEST, Item, parse_answer
 from pyrqlite._transaction.driver_tables import CREATE, VERSIONS, create
 from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow, Kind, Request, Response
@@ -138,7 +137,7 @@ def _drop_own_tables(session: Session, tables: Sequence[str], timeout: float | N
 
 def _check_loaded(response: Response, source: SourceFile) -> None:
     try:
-        answer = wire.parse(response.body)
+        answer = parse_answer(response.body)
     except InternalError as error:
         raise unknown_outcome(response.node, str(error)) from error
     if answer.error is not None:

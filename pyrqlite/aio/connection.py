@@ -24,7 +24,7 @@ from pyrqlite._engine.savepoints import (
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow
-from pyrqlite._watching import Watch
+from pyrqlite._watch import Watch
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor

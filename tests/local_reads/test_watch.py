@@ -81,7 +81,7 @@ def test_only_queries(connect: Connect) -> None:
 
 
 def test_the_thread_ends_with_the_last_watch(connection: Connection) -> None:
-    from pyrqlite._watching import _poller_of
+    from pyrqlite._watch import _poller_of
 
     poller = _poller_of(connection.session.database)
     one, other = connection.watch("SELECT 1"), connection.watch("SELECT 2")

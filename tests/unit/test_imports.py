@@ -143,8 +143,8 @@ BLOCKED = """
 import sys
 for name in ("orjson", "requests", "apsw", "sqlalchemy", "django", "typing_extensions"):
     sys.modules[name] = None
-import pyrqlite, pyrqlite.dbapi2, pyrqlite._protocol.json_codec, pyrqlite.__main__
-assert pyrqlite._protocol.json_codec.orjson is None
+import pyrqlite, pyrqlite.dbapi2, pyrqlite._protocol.messages, pyrqlite.__main__
+assert pyrqlite._protocol.messages.orjson is None
 connection = pyrqlite.connect("http://127.0.0.1:1", autocommit=True)
 try:
     connection.execute("SELECT 1")

@@ -13,12 +13,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import pyrqlite._protocol.json_codec as fast
+import pyrqlite._protocol.messages as fast
 
 
 def _standard() -> ModuleType:
     """The same module as it is where there is no orjson."""
-    spec = importlib.util.find_spec("pyrqlite._protocol.json_codec")
+    spec = importlib.util.find_spec("pyrqlite._protocol.messages")
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)

@@ -12,9 +12,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite import OperationalError
-from pyrqlite._protocol.columns import count_columns, known_columns
-from pyrqlite._protocol.packed_read import PROBE, PROBE_ANSWERS, columns_query, names_query
-from pyrqlite._protocol.packed_values import EXACT, HEX, WrongForm, unpack_columns
+from pyrqlite._protocol.columns import EXACT, HEX, count_columns, known_columns
+from pyrqlite._protocol.packed_read import (
+    PROBE,
+    PROBE_ANSWERS,
+    WrongForm,
+    columns_query,
+    names_query,
+    unpack_columns,
+)
 from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from pyrqlite._protocol.request import item
+from pyrqlite._protocol.messages import item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._transaction import versions

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
 from pyrqlite._transaction import log as log_module
 from pyrqlite._transaction import versions

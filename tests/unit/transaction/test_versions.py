@@ -6,7 +6,7 @@ import sqlite3
 
 import pytest
 
-from pyrqlite._protocol.response import Result
+from pyrqlite._protocol.messages import Result
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.versions import Clock, check_and_note, is_conflict, newer_names
 from tests.unit.transaction.random_sql import Database, Sql

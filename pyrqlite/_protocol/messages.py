@@ -1,17 +1,56 @@
-"""Answers: the results of statements, and rows in the server's own form."""
+"""The messages of rqlite's API: its paths, statements as JSON, and their results.
+
+JSON is written and read by orjson if it is installed, otherwise by the standard library. Both give the same values.
+`dumps` raises UnicodeEncodeError for texts with lone surrogates.
+"""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._protocol import json_codec
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite.errors import DatabaseError, InternalError
 from pyrqlite.types import Value
 
+try:
+    import orjson
+except ImportError:
+    orjson = None  # type: ignore[assignment]
+
+
 Rows = list[tuple[Any, ...]]
+Item = str | list[Any]
+
+# The server must not replace clocks and random numbers: it damages statements, and the driver has done it.
+PARSED = "&norwrandom&norwtime"
+# Only RETURNING and EXPLAIN need the server's parser, which fails for some statements.
+UNTOUCHED = f"{PARSED}&noparse"
+EXECUTE = f"/db/execute?blob_array{UNTOUCHED}"
+EXECUTE_RETURNING = f"/db/execute?blob_array{PARSED}"
+QUERY = f"/db/query?blob_array{UNTOUCHED}"
+REQUEST = f"/db/request?blob_array{PARSED}"
+EXPLAIN = f"/db/query?blob_array{PARSED}"
+PARSE = "/db/sql?norwrandom&norwtime"
+
+
+def item(text: str, values: Sequence[Value] = ()) -> Item:
+    """Return a statement and its values as a part of a request's body."""
+    if not values:
+        return text
+    if bytes not in map(type, values):
+        return [text, *values]
+    return [text, *[_blob_literal(value) if type(value) is bytes else value for value in values]]
+
+
+def _blob_literal(value: bytes) -> str:
+    # The server takes such a text for a blob. An array of integers, its other form, is twice as large.
+    return f"x'{value.hex()}'"
+
+
+# Answers
 
 
 @dataclass(slots=True)
@@ -44,10 +83,10 @@ class Answer:
     error: str | None = None
 
 
-def parse(body: bytes) -> Answer:
+def parse_answer(body: bytes) -> Answer:
     """Parse the answer of `/db/execute`, `/db/query` or `/db/request`; raise InternalError for anything else."""
     try:
-        data = json_codec.loads(body)
+        data = loads(body)
         results = [
             Result(
                 each.get("columns"),
@@ -91,3 +130,37 @@ def first_error(results: Sequence[Result]) -> DatabaseError | None:
         if result.error is not None:
             return statement_error(result.error)
     return None
+
+
+# JSON
+
+
+def _std_dumps(value: Any) -> bytes:
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return text.encode()  # UnicodeEncodeError for lone surrogates
+
+
+def _std_loads(data: bytes | str) -> Any:
+    try:
+        return json.loads(data)
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+
+
+def _fast_dumps(value: Any) -> bytes:
+    try:
+        return orjson.dumps(value)
+    except TypeError:
+        # For lone surrogates and values that JSON cannot hold, the standard library has better errors.
+        return _std_dumps(value)
+
+
+def _fast_loads(data: bytes | str) -> Any:
+    try:
+        return orjson.loads(data)
+    except orjson.JSONDecodeError:
+        return _std_loads(data)  # which reads 9.0e+999, SQLite's infinity
+
+
+dumps = _std_dumps if orjson is None else _fast_dumps
+loads = _std_loads if orjson is None else _fast_loads

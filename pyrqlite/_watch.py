@@ -19,7 +19,7 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, Work, send_statements
 from pyrqlite._forks import with_lock
-from pyrqlite._protocol.request import QUERY
+from pyrqlite._protocol.messages import QUERY
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.statement import StatementKind, parse
