@@ -36,7 +36,7 @@ _NODE_SECONDS = 0.5
 _OPTIONS = CallOptions(level="none", freshness=1.0)
 
 
-class Watch:
+class WatchedQuery:
     """One watched query. `notify` is called, in another thread, when its result may have changed."""
 
     def __init__(
@@ -90,11 +90,11 @@ class _Poller:
         with_lock(self, _Poller._forget)
 
     def _forget(self) -> None:
-        self._watches: set[Watch] = set()
+        self._watches: set[WatchedQuery] = set()
         self._thread: threading.Thread | None = None
         self._has_ended = threading.Event()
 
-    def add(self, watch: Watch) -> None:
+    def add(self, watch: WatchedQuery) -> None:
         with self._lock:
             self._watches.add(watch)
             self._has_ended.clear()
@@ -104,18 +104,18 @@ class _Poller:
                 )
                 self._thread.start()
 
-    def remove(self, watch: Watch) -> None:
+    def remove(self, watch: WatchedQuery) -> None:
         with self._lock:
             self._watches.discard(watch)
             if not self._watches:
                 self._has_ended.set()
 
-    def watches_of(self, session: Session) -> list[Watch]:
+    def watches_of(self, session: Session) -> list[WatchedQuery]:
         """Return the watches of one connection."""
         with self._lock:
             return [watch for watch in self._watches if watch.session.state is session.state]
 
-    def _current(self) -> list[Watch]:
+    def _current(self) -> list[WatchedQuery]:
         """Return the watches. If there are none, the thread has to end."""
         with self._lock:
             if not self._watches:
@@ -139,7 +139,7 @@ class _Poller:
             self._has_ended.wait(_NODE_SECONDS if file is None else _FILE_SECONDS)
 
 
-def _note(watches: Iterable[Watch], times: Mapping[str, int] | None) -> None:
+def _note(watches: Iterable[WatchedQuery], times: Mapping[str, int] | None) -> None:
     if times is not None:
         for watch in watches:
             watch.note(times)

@@ -27,7 +27,7 @@ from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow
-from pyrqlite._watch import Watch
+from pyrqlite._watch import WatchedQuery
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.options import Options, check_policy, takes_options
@@ -118,7 +118,7 @@ class Connection(BaseConnection[R]):
         transactions. The writes of other programs count for tables that are tracked.
         """
         changed = threading.Event()
-        watch = Watch(self.session, self.defaults, changed.set)
+        watch = WatchedQuery(self.session, self.defaults, changed.set)
         try:
             while True:
                 changed.clear()

@@ -12,7 +12,7 @@ from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
 from pyrqlite._forks import with_lock
 from pyrqlite._transport import Transport, TransportOptions
-from pyrqlite._transport.io import Kind
+from pyrqlite._transport.io import RequestKind
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.options import UNLIMITED_REDIRECTS, Options
@@ -65,7 +65,7 @@ class Cluster:
         """The policy for writes with an idempotency key."""
         return self._options.exactly_once_retry or exactly_once_retry()
 
-    def is_update_due(self, kind: Kind) -> bool:
+    def is_update_due(self, kind: RequestKind) -> bool:
         """Return whether the caller has to update the list of nodes now. Only one thread at a time gets True."""
         now = time.monotonic()
         if now < self.next_update or not (self.discovery or not kind.led):

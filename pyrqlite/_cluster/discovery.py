@@ -19,8 +19,8 @@ from pyrqlite._forks import with_lock
 from pyrqlite._transport.io import (
     DeadlineExceeded,
     Flow,
-    Kind,
     Request,
+    RequestKind,
     Response,
     Send,
     SendAll,
@@ -40,8 +40,8 @@ MOST_KNOWN = 64
 _PAUSE = 0.01
 # How long an old leader may be at a write.
 _OLD_LEADER_SECONDS = 4.0
-_STATUS = Request("GET", "/status?key=store", None, Kind.ADMIN, SECONDS)
-_NODES = Request("GET", "/nodes?ver=2&nonvoters&timeout=500ms", None, Kind.ADMIN, SECONDS)
+_STATUS = Request("GET", "/status?key=store", None, RequestKind.ADMIN, SECONDS)
+_NODES = Request("GET", "/nodes?ver=2&nonvoters&timeout=500ms", None, RequestKind.ADMIN, SECONDS)
 # What reading an answer raises if it is not rqlite's.
 _NOT_RQLITE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
@@ -223,7 +223,7 @@ def find_leader(cluster: Cluster) -> Flow[Probe]:
 
 
 def is_worth_waiting(
-    cluster: Cluster, node: Node, kind: Kind, led: bool, sent_at: float
+    cluster: Cluster, node: Node, kind: RequestKind, led: bool, sent_at: float
 ) -> Flow[bool]:
     """Return whether to go on waiting for `node`, which has not answered a request of this kind for a while.
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pyrqlite._forks import with_lock
-from pyrqlite._transport.io import Kind
+from pyrqlite._transport.io import RequestKind
 from pyrqlite.node import Node
 from pyrqlite.selectors import Candidates, Nearest, NodeSelector
 
@@ -72,10 +72,10 @@ class NodePool:
         self._removed: Collection[Node] = ()
         self._backoffs: dict[Node, Backoff] = {}
         self._latency: dict[Node, float] = {}
-        self._candidates: dict[Kind, tuple[float, Candidates]] = {}
+        self._candidates: dict[RequestKind, tuple[float, Candidates]] = {}
         with_lock(self)
 
-    def choose(self, kind: Kind) -> Node:
+    def choose(self, kind: RequestKind) -> Node:
         """Return the node to ask first."""
         if kind.led:
             return self.leader or self._ordered()[0]
@@ -208,11 +208,11 @@ class NodePool:
             listed.sort(key=lambda node: ends.get(node, 0.0))
         return listed
 
-    def _find_candidates(self, kind: Kind) -> tuple[float, Candidates]:
+    def _find_candidates(self, kind: RequestKind) -> tuple[float, Candidates]:
         """Return what the selector chooses from, and until when that is valid."""
         ordered = self._ordered()
         nodes = [node for node in ordered if not self.is_in_backoff(node)] or ordered
-        if kind is Kind.AUTO and self.members:
+        if kind is RequestKind.AUTO and self.members:
             replicas = [
                 node for node in nodes if node in self.members and not self.members[node].voter
             ]

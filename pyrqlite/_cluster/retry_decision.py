@@ -21,7 +21,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from pyrqlite._protocol.errors import is_sqlite_error
-from pyrqlite._transport.io import Kind, Response, TransportError
+from pyrqlite._transport.io import RequestKind, Response, TransportError
 
 
 class Failure(enum.Enum):
@@ -73,7 +73,7 @@ _ACTIONS = {
 }
 
 
-def action_after(failure: Failure, kind: Kind) -> Action:
+def action_after(failure: Failure, kind: RequestKind) -> Action:
     """Return what the driver does after a request of this kind has failed."""
     read, write = _ACTIONS[failure]
     if kind.repeatable:
@@ -110,7 +110,7 @@ _STATUSES = {
 
 
 def classify_response(
-    response: Response, kind: Kind, *, is_forwarded: bool
+    response: Response, kind: RequestKind, *, is_forwarded: bool
 ) -> FailedAttempt | None:
     """Return how the request failed; None if it succeeded.
 

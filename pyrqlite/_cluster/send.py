@@ -22,10 +22,10 @@ from pyrqlite._protocol.errors import http_error, request_error
 from pyrqlite._transport.io import (
     DeadlineExceeded,
     Flow,
-    Kind,
     NodeSkipped,
     NodeUnresponsive,
     Request,
+    RequestKind,
     Response,
     Send,
     TransportError,
@@ -265,7 +265,7 @@ class _Failover:
             return None  # it redirects though it was not asked to
         limit = self._cluster.max_redirects
         if limit is not None and self._redirects > limit:
-            if self._kind is not Kind.READ:
+            if self._kind is not RequestKind.READ:
                 error = OperationalError(
                     f"{node} redirected more than {limit} times: raise max_redirects"
                 )

@@ -12,7 +12,7 @@ from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.functions import Source, SqlCall, find_calls, may_have_calls
 from pyrqlite._sql.identifiers import ends_operand
 from pyrqlite._sql.statement import Statement, StatementKind, at_depth_zero, cached, closing
-from pyrqlite._sql.tokens import Kind, Token
+from pyrqlite._sql.tokens import Token, TokenKind
 
 
 @dataclass(frozen=True)
@@ -175,7 +175,7 @@ def _labels(
 
 
 def _has_alias(item: Sequence[Token]) -> bool:
-    if len(item) < 2 or item[-1].kind not in (Kind.WORD, Kind.QUOTED, Kind.STRING):
+    if len(item) < 2 or item[-1].kind not in (TokenKind.WORD, TokenKind.QUOTED, TokenKind.STRING):
         return False
     if item[-2].keyword == "AS":
         return True

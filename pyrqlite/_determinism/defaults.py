@@ -12,7 +12,7 @@ from pyrqlite._sql.schema import Column, Schema, Table, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.tokens import Kind, Token, quote_name, significant
+from pyrqlite._sql.tokens import Token, TokenKind, quote_name, significant
 from pyrqlite.errors import NotSupportedError
 
 
@@ -146,7 +146,9 @@ def _edits_of_update(statement: Statement, table: Table) -> list[Edit]:
 
 def _or_default(value: Sequence[Token], column: Column) -> list[Edit]:
     """Put the column's DEFAULT in place of a value that may be NULL."""
-    if not value or (len(value) == 1 and value[0].kind in (Kind.STRING, Kind.NUMBER, Kind.BLOB)):
+    if not value or (
+        len(value) == 1 and value[0].kind in (TokenKind.STRING, TokenKind.NUMBER, TokenKind.BLOB)
+    ):
         return []
     start, stop = value[0].start, value[-1].end
     return [Edit(start, start, "coalesce("), Edit(stop, stop, f", {_default(column)})")]

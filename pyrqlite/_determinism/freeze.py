@@ -28,7 +28,7 @@ from pyrqlite._sql.parameters import Placeholders
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import Kind, Token, quote_name, quote_text
+from pyrqlite._sql.tokens import Token, TokenKind, quote_name, quote_text
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 
@@ -162,7 +162,7 @@ def _keep_numbers(
         if token.start not in removed
     ]
     changed = sorted([*kept, *((start, "?", number) for start, number in added.items())])
-    found = Placeholders([Token(Kind.PARAMETER, text, start) for start, text, _ in changed])
+    found = Placeholders([Token(TokenKind.PARAMETER, text, start) for start, text, _ in changed])
     if [number for number, _ in found.occurrences] == [number for *_, number in changed]:
         return []
     return [Edit(start, start + len(text), f"?{number}") for start, text, number in kept]
@@ -200,7 +200,7 @@ class _Freezer:
     def placeholders_in(self, argument: Argument) -> list[int]:
         """Return where the placeholders in an argument start."""
         tokens = self.tokens[argument.start : argument.stop]
-        return [token.start for token in tokens if token.kind is Kind.PARAMETER]
+        return [token.start for token in tokens if token.kind is TokenKind.PARAMETER]
 
     # What does not depend on values.
 
@@ -309,7 +309,7 @@ class _Freezer:
         arguments = {a.start for call in self.time_calls for a in (*call.times, *call.modifiers)}
         schema = self.context.schema
         for index, token in enumerate(self.tokens):
-            if token.kind not in (Kind.WORD, Kind.QUOTED):
+            if token.kind not in (TokenKind.WORD, TokenKind.QUOTED):
                 continue
             table = schema.table(token.name) if schema is not None else None
             if (table is not None and table.column(name) is not None) or (

@@ -18,7 +18,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, written_table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
-from pyrqlite._sql.tokens import Kind
+from pyrqlite._sql.tokens import TokenKind
 
 # printf stops at a NUL, as date functions do. The dot keeps `freeze` from taking these texts for times.
 _TEST = (
@@ -32,7 +32,7 @@ def replace_stored_now(statement: Statement, schema: Schema) -> Statement:
     if statement.kind is not StatementKind.WRITE or not may_have_calls(statement.text):
         return statement
     tokens = statement.tokens[: statement.returning]  # what it returns is not stored
-    if any(token.kind is Kind.QUOTED and "(" in token.text for token in tokens):
+    if any(token.kind is TokenKind.QUOTED and "(" in token.text for token in tokens):
         return statement  # it may name a column of a subquery by its expression
     table = written_table(statement, schema)
     indexes = () if table is None else table.indexes
@@ -41,7 +41,7 @@ def replace_stored_now(statement: Statement, schema: Schema) -> Statement:
         for time in call.times:
             part = tokens[time.start : time.stop]
             is_column = time.has_columns or (
-                part[-1].kind is Kind.QUOTED and time.meaning() is Meaning.OTHER
+                part[-1].kind is TokenKind.QUOTED and time.meaning() is Meaning.OTHER
             )
             # SQLite finds an index by its expression, and keeps 'now' out of it.
             words = {call.name, fold(part[-1].name)}

@@ -16,7 +16,15 @@ from pyrqlite._local.node_file import Known, NodeFile
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.version_names import ANYTHING
-from pyrqlite._transport.io import Flow, Kind, Request, Send, SendAll, SendResult, TransportError
+from pyrqlite._transport.io import (
+    Flow,
+    Request,
+    RequestKind,
+    Send,
+    SendAll,
+    SendResult,
+    TransportError,
+)
 from pyrqlite.errors import Error, InterfaceError
 
 if TYPE_CHECKING:
@@ -26,7 +34,7 @@ if TYPE_CHECKING:
 _SECONDS = 0.5
 _PAUSE_SECONDS = 1.0
 _SEARCH_SECONDS = 10.0
-_PATH = Request("GET", "/status?key=store.sqlite3.path", None, Kind.ADMIN, _SECONDS)
+_PATH = Request("GET", "/status?key=store.sqlite3.path", None, RequestKind.ADMIN, _SECONDS)
 
 
 def read_local(

@@ -27,13 +27,13 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.version_names import Names
-from pyrqlite._transport.io import Flow, Kind
+from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, InternalError, ProgrammingError
 
 _UNKNOWN_SCHEMA = Schema(0, False, {}, {}, {})
 
 # Sends statements, and returns an answer with as many results.
-Sender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
+ItemSender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
 
 
 @dataclass(slots=True)
@@ -50,7 +50,7 @@ class Snapshot:
     times: Mapping[str, int] | None = None
     answered: Sequence[tuple[Item, Result]] = ()
 
-    def send(self, send: Sender, items: Sequence[Item]) -> Flow[Sequence[Result]]:
+    def send(self, send: ItemSender, items: Sequence[Item]) -> Flow[Sequence[Result]]:
         """Send the statements of a read after its own, and return their results."""
         self.answered = ()
         results = (yield from send([*self.items, *items])).results
@@ -58,7 +58,7 @@ class Snapshot:
         self.answered = [*zip(items, results, strict=False)]
         return results
 
-    def send_by_key(self, send: Sender, query: Item) -> Flow[Sequence[Result]]:
+    def send_by_key(self, send: ItemSender, query: Item) -> Flow[Sequence[Result]]:
         """Do the same for the clock and a query in the form `ByKey`, as one statement.
 
         The server takes a quarter less time for it than for two in a transaction.
@@ -89,24 +89,24 @@ def read(
         options = options_after(session, options)
     if options.at_least is None:
         return (yield from _read_at_node(session, query, options, snapshot))
-    return (yield from _ask_not_older(session, query, options, snapshot, _read_at_node))
+    return (yield from _read_not_older(session, query, options, snapshot, _read_at_node))
 
 
-def _ask_not_older(
+def _read_not_older(
     session: Session,
     query: Query,
     options: CallOptions,
     snapshot: Snapshot | None,
-    ask: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
+    reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
 ) -> Flow[Outcome]:
-    """Return what `ask` returns from a node that has applied the write of `options.at_least`."""
+    """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
     if options.at_least is None:
-        return (yield from ask(session, query, options, snapshot))
+        return (yield from reader(session, query, options, snapshot))
     if snapshot is None or not snapshot.items:
         snapshot = Snapshot([versions.CLOCK])
     clock = session.database.clock
     try:
-        outcome = yield from ask(session, query, options, snapshot)
+        outcome = yield from reader(session, query, options, snapshot)
     except DatabaseError:  # perhaps because of what the node has not applied yet
         if not snapshot.results or clock.read(snapshot.results[0]) >= options.at_least:
             raise
@@ -115,7 +115,7 @@ def _ask_not_older(
             return outcome
     # A new leader may not have applied the write either: at this level it does that first.
     options = options.replace(level="linearizable", freshness=None, freshness_strict=False)
-    return (yield from ask(session, query, options, snapshot))
+    return (yield from reader(session, query, options, snapshot))
 
 
 def _read_at_node(
@@ -130,7 +130,7 @@ def _read_at_node(
     cache = database.schema_cache
     is_fresh = monotonic() < cache.expires_at
     # A read that any node may answer must work without a leader, which loading the schema needs.
-    if not is_fresh and options.read_kind is Kind.READ and shows_columns(query.original):
+    if not is_fresh and options.read_kind is RequestKind.READ and shows_columns(query.original):
         is_fresh = (yield from current_schema(session)) is not None
     text, packed_reads = query.statement.text, cache.packed_reads
     key = (query.original.text, text, database.widths.get(text), is_fresh)
@@ -170,7 +170,7 @@ def last_write(session: Session) -> Flow[int]:
 def read_rows(
     session: Session,
     query: Query,
-    send: Sender,
+    send: ItemSender,
     snapshot: Snapshot | None = None,
     read: PackedRead | None = None,
 ) -> Flow[Outcome]:
@@ -214,7 +214,7 @@ def read_plain(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
 ) -> Flow[Outcome]:
     """Return the rows of a PRAGMA or EXPLAIN, which cannot be packed."""
-    return _ask_not_older(session, query, options, snapshot, _read_plain_at_node)
+    return _read_not_older(session, query, options, snapshot, _read_plain_at_node)
 
 
 def _read_plain_at_node(

@@ -6,7 +6,7 @@ from pyrqlite._cluster.send import send_request
 from pyrqlite._engine.session import CallOptions, Session
 from pyrqlite._protocol.messages import PARSE, dumps, parse_answer
 from pyrqlite._sql.statement import Statement
-from pyrqlite._transport.io import Flow, Kind, Request
+from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import NotSupportedError, OperationalError
 
 # The server understands LIKE with ESCAPE, but cannot write it out again, as only this request asks it to.
@@ -42,7 +42,7 @@ def check_understood(
 
 
 def _send_to_parser(session: Session, text: str, options: CallOptions) -> Flow[str]:
-    request = Request("POST", PARSE, dumps([text]), Kind.ADMIN, timeout=options.timeout)
+    request = Request("POST", PARSE, dumps([text]), RequestKind.ADMIN, timeout=options.timeout)
     try:
         answer = yield from send_request(session.cluster, request)
     except OperationalError as error:

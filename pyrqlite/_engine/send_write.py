@@ -43,7 +43,7 @@ from pyrqlite._transaction import tracking, versions
 from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._transaction.row_keys import FORGET_ROW_KEYS
 from pyrqlite._transaction.version_names import SCHEMA
-from pyrqlite._transport.io import Flow, Interrupted, Kind, Sleep
+from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
 from pyrqlite.errors import (
     Attempt,
     DatabaseError,
@@ -159,7 +159,7 @@ def _send_once(
                 session.database.note_write(None)
             return answer
         sent = [*lead, *items, *notes]
-        answer = yield from send_statements(session, target, sent, timeout, Kind.WRITE)
+        answer = yield from send_statements(session, target, sent, timeout, RequestKind.WRITE)
         return answer if is_queued else _own_results(session, request, answer, len(lead))
     except Interrupted as interrupted:
         if not (interrupted.sent or (write is not None and write.is_lost)):
@@ -389,7 +389,7 @@ class IdempotentWrite:
             try:
                 return (
                     yield from send_statements(
-                        self._session, target, items, self._timeout, Kind.WRITE
+                        self._session, target, items, self._timeout, RequestKind.WRITE
                     )
                 )
             except OperationalError as error:

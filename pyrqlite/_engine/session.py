@@ -29,12 +29,12 @@ from pyrqlite._protocol.messages import (
     parse_answer,
 )
 from pyrqlite._transaction.log import Isolation, Log
-from pyrqlite._transport.io import Flow, Kind, Request
+from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import InterfaceError, InternalError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, LEVELS, Options, check_timeout, duration
 
 DEFAULT: Any = object()
-_KINDS = {"none": Kind.ANY_NODE, "auto": Kind.AUTO}
+_KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class CallOptions:
     wait: bool = False
     freeze: bool = True
     read_query: str = field(default="", init=False)
-    read_kind: Kind = field(default=Kind.READ, init=False)
+    read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the file of a local node may answer.
     allows_local: bool = field(default=False, init=False)
 
@@ -58,7 +58,7 @@ class CallOptions:
         check_timeout("timeout", self.timeout)
         if not isinstance(self.at_least, (int, type(None))):
             raise InterfaceError(f"at_least={self.at_least!r} is not a number of last_write()")
-        kind = _KINDS.get((self.level or "").lower(), Kind.READ)
+        kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
         object.__setattr__(self, "read_kind", kind)
         object.__setattr__(self, "read_query", self._read_query())
         allows_local = (self.level or "none").lower() == "none" and self.freshness is None
@@ -77,7 +77,7 @@ class CallOptions:
                 raise InterfaceError("freshness_strict needs freshness")
             query += "&freshness_strict"
         # A node that is not the leader any more redirects the driver to the new one.
-        return query + REDIRECT if self.read_kind is Kind.READ else query
+        return query + REDIRECT if self.read_kind is RequestKind.READ else query
 
     def replace(self, **changes: Any) -> CallOptions:
         """Return these options with the changes that are not DEFAULT."""
@@ -212,7 +212,7 @@ class Session:
 
 
 def send_statements(
-    session: Session, target: str, items: Sequence[Item], timeout: float | None, kind: Kind
+    session: Session, target: str, items: Sequence[Item], timeout: float | None, kind: RequestKind
 ) -> Flow[Answer]:
     """Send statements and return the answer.
 
@@ -243,10 +243,10 @@ def send_statements(
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
     target = f"{QUERY}&transaction&level={level}{REDIRECT}"
-    return send_statements(session, target, items, session.options.timeout, Kind.READ)
+    return send_statements(session, target, items, session.options.timeout, RequestKind.READ)
 
 
 def send_repeatable(session: Session, items: Sequence[Item], target: str = EXECUTE) -> Flow[Answer]:
     """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost."""
     target, timeout = f"{target}{REDIRECT}", session.options.timeout
-    return send_statements(session, target, items, timeout, Kind.REPEATABLE_WRITE)
+    return send_statements(session, target, items, timeout, RequestKind.REPEATABLE_WRITE)

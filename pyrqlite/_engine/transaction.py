@@ -28,9 +28,9 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, cached, parse
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.lock_queue import WHOLE_DATABASE
-from pyrqlite._transaction.log import Isolation, Log, Observation, Rows
+from pyrqlite._transaction.log import Isolation, Log, Observation, ObservedRows
 from pyrqlite._transaction.version_names import ANYTHING, ONLY_SCHEMA, FindNames, names_of
-from pyrqlite._transport.io import Flow, Kind
+from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 
 
@@ -218,7 +218,7 @@ def _read_stored(
     finally:
         if snapshot.answered:
             log.has_read_follower |= not options.read_kind.led
-            if snapshot.results and options.read_kind is Kind.READ:
+            if snapshot.results and options.read_kind is RequestKind.READ:
                 _check_version(session, snapshot.results[0])
 
 
@@ -239,7 +239,7 @@ def _query_again(query: Query, width: int) -> Item:
     return item(text, query.values)
 
 
-def _rows_again(width: int, results: Sequence[Result]) -> Rows:
+def _rows_again(width: int, results: Sequence[Result]) -> ObservedRows:
     return unpack_columns(results[-1].check().values[0], [("", "")] * width)
 
 
@@ -292,6 +292,6 @@ def _answer_in(
     )
 
 
-def _errors_or_rows(results: Sequence[Result]) -> Rows:
+def _errors_or_rows(results: Sequence[Result]) -> ObservedRows:
     errors = [(result.error,) for result in results if result.error is not None]
     return errors or [*map(tuple, results[-1].values)]

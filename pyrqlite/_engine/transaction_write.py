@@ -31,7 +31,7 @@ from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Statement, StatementKind, cached
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.local_copy import OWN_TABLES, LocalCopy
-from pyrqlite._transaction.log import Log, Rows, Write
+from pyrqlite._transaction.log import Log, ObservedRows, Write
 from pyrqlite._transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._transaction.row_keys import unkeyed_insert
 from pyrqlite._transaction.version_names import names_of
@@ -210,7 +210,7 @@ def _predict_write(
     return outcome
 
 
-def _answer_of(results: Sequence[Result]) -> Rows:
+def _answer_of(results: Sequence[Result]) -> ObservedRows:
     return [tuple(results[-1].check().values[0])]
 
 
@@ -308,7 +308,7 @@ def _run(
 
 def _rows_of(
     read_results: Callable[[Sequence[Result]], Outcome], results: Sequence[Result]
-) -> Rows:
+) -> ObservedRows:
     """Return the result of a write, or its error, in the form of rows."""
     try:
         outcome = read_results(results)

@@ -20,7 +20,7 @@ from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.parameters import Adapt, Parameters, checked, int_too_large
 from pyrqlite._sql.statement import Statement, cached
-from pyrqlite._sql.tokens import Kind, Token
+from pyrqlite._sql.tokens import Token, TokenKind
 from pyrqlite.errors import DataError
 from pyrqlite.types import AS_THEY_ARE
 
@@ -86,9 +86,9 @@ def is_deterministic(tokens: Sequence[Token], index: int) -> bool:
     Such are values, placeholders, operators, and functions that read nothing but their arguments.
     """
     token = tokens[index]
-    if token.kind in (Kind.PARAMETER, Kind.NUMBER, Kind.STRING, Kind.BLOB):
+    if token.kind in (TokenKind.PARAMETER, TokenKind.NUMBER, TokenKind.STRING, TokenKind.BLOB):
         return True
-    if token.kind is Kind.OPERATOR:
+    if token.kind is TokenKind.OPERATOR:
         return token.text in _OPERATORS
     if token.keyword == "NULL":
         return True

@@ -9,7 +9,7 @@ from pyrqlite._sql.identifiers import ends_operand, fold, is_name
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.select import cores, split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, cached, closing
-from pyrqlite._sql.tokens import Kind, Token, quote_name
+from pyrqlite._sql.tokens import Token, TokenKind, quote_name
 
 # SQL for a value inside a JSON array; `{0}` is the value.
 #
@@ -201,7 +201,7 @@ def _item(statement: Statement, start: int, end: int) -> _Item | None:
     # SQLite names an expression by its text up to the next token, comments included.
     after = tokens[end].start if end < len(tokens) else len(statement.text)
     name = alias or statement.text[tokens[start].start : after].rstrip()
-    is_number = stop == start + 1 and tokens[start].kind is Kind.NUMBER
+    is_number = stop == start + 1 and tokens[start].kind is TokenKind.NUMBER
     is_count = tokens[start].keyword == "COUNT" and closing(tokens, start) == stop - 1
     return _Item(name, (), PLAIN if is_number or is_count else EXACT)
 
@@ -213,7 +213,7 @@ def split_alias(tokens: Sequence[Token], start: int, end: int) -> tuple[str, int
         return last.name, end - 2
     if (
         end - start > 1
-        and (is_name(last) or last.kind is Kind.STRING)
+        and (is_name(last) or last.kind is TokenKind.STRING)
         and tokens[end - 2].text != "."
         and ends_operand(tokens[end - 2])
     ):

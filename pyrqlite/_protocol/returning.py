@@ -15,7 +15,7 @@ from pyrqlite._sql.identifiers import fold, is_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.tokens import Kind, Token, quote_name
+from pyrqlite._sql.tokens import Token, TokenKind, quote_name
 
 _MOST_COLUMNS = 99  # SQLite's functions take 100 arguments, and the rowid is one of them
 
@@ -105,11 +105,11 @@ def _is_expression(tokens: Sequence[Token], begin: int, end: int) -> bool:
     """Return whether this may be evaluated twice: no placeholders, no queries, only deterministic functions."""
     return all(
         tokens[index].keyword in _WORDS
-        or tokens[index].kind is Kind.OPERATOR
+        or tokens[index].kind is TokenKind.OPERATOR
         or is_deterministic(tokens, index)
         or (is_name(tokens[index]) and (index + 1 == end or tokens[index + 1].text != "("))
         for index in range(begin, end)
-    ) and all(token.kind is not Kind.PARAMETER for token in tokens[begin:end])
+    ) and all(token.kind is not TokenKind.PARAMETER for token in tokens[begin:end])
 
 
 class _Cell(NamedTuple):

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pyrqlite._sql.identifiers import ends_operand, fold, words
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import STATE_FUNCTIONS, closing
-from pyrqlite._sql.tokens import Kind, Token, significant
+from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite.types import Value
 
 
@@ -169,7 +169,10 @@ def find_all_calls(
 ) -> Iterator[SqlCall]:
     """Do the same, with the calls of date functions that depend on data only."""
     for index, token in enumerate(tokens):
-        if token.kind not in (Kind.WORD, Kind.QUOTED) or (name := fold(token.name)) not in _SOURCES:
+        if (
+            token.kind not in (TokenKind.WORD, TokenKind.QUOTED)
+            or (name := fold(token.name)) not in _SOURCES
+        ):
             continue
         before = tokens[index - 1] if index else None
         if (names and names[index]) or (
@@ -177,7 +180,7 @@ def find_all_calls(
             and (before.text == "." or before.keyword in _BEFORE_NAME or ends_operand(before))
         ):
             continue
-        if name in CURRENT and token.kind is Kind.WORD:
+        if name in CURRENT and token.kind is TokenKind.WORD:
             yield SqlCall(name, index, index + 1, Source.CLOCK)
         elif index + 1 < len(tokens) and tokens[index + 1].text == "(":
             call = _call(tokens, numbers or {}, index, name)
@@ -227,7 +230,7 @@ def _size(argument: Sequence[Token]) -> int | None:
     while argument and argument[0].text in ("+", "-"):
         sign = -sign if argument[0].text == "-" else sign
         argument = argument[1:]
-    if len(argument) != 1 or argument[0].kind is not Kind.NUMBER:
+    if len(argument) != 1 or argument[0].kind is not TokenKind.NUMBER:
         return None
     text = argument[0].text.replace("_", "")
     number = int(text, 16) if text[:2] in ("0x", "0X") else float(text)
@@ -245,15 +248,21 @@ def _argument(
 ) -> Argument:
     single = _single(tokens, start, stop)
     parts = [single] if single is not None else [*_parts(tokens, start, stop)]
-    has_columns = single is None and any(part.kind in (Kind.WORD, Kind.QUOTED) for part in parts)
+    has_columns = single is None and any(
+        part.kind in (TokenKind.WORD, TokenKind.QUOTED) for part in parts
+    )
     if has_columns:
         parts += _parts_of_columns(tokens, start, stop)
     texts = [
-        bytes.fromhex(part.text[2:-1]).decode("latin-1") if part.kind is Kind.BLOB else part.name
+        bytes.fromhex(part.text[2:-1]).decode("latin-1")
+        if part.kind is TokenKind.BLOB
+        else part.name
         for part in parts
-        if part.kind in (Kind.STRING, Kind.BLOB) or part.text[0] == '"'
+        if part.kind in (TokenKind.STRING, TokenKind.BLOB) or part.text[0] == '"'
     ]
-    placeholders = [numbers.get(part.start, 1) for part in parts if part.kind is Kind.PARAMETER]
+    placeholders = [
+        numbers.get(part.start, 1) for part in parts if part.kind is TokenKind.PARAMETER
+    ]
     return Argument(start, stop, texts, placeholders, single is not None, has_columns, meanings)
 
 
@@ -269,7 +278,10 @@ def _single(tokens: Sequence[Token], start: int, stop: int) -> Token | None:
         else:
             return None
     token = tokens[start]
-    is_text = token.kind in (Kind.STRING, Kind.BLOB, Kind.PARAMETER) or token.text[0] == '"'
+    is_text = (
+        token.kind in (TokenKind.STRING, TokenKind.BLOB, TokenKind.PARAMETER)
+        or token.text[0] == '"'
+    )
     return token if is_text else None
 
 
@@ -287,7 +299,7 @@ _EXPRESSION_WORDS = words(
     GLOB IN IS ISNULL LIKE LIMIT NOT NOTNULL NULL OR SELECT THEN TRUE UNION VALUES WHEN WHERE
     """
 )
-_ANY_TEXT = Token(Kind.STRING, "'subecowlocaltime'", 0)
+_ANY_TEXT = Token(TokenKind.STRING, "'subecowlocaltime'", 0)
 
 
 def _parts(tokens: Sequence[Token], start: int, stop: int) -> Iterator[Token]:
@@ -299,12 +311,15 @@ def _parts(tokens: Sequence[Token], start: int, stop: int) -> Iterator[Token]:
     while index < stop:
         token = tokens[index]
         index += 1
-        if token.kind in (Kind.STRING, Kind.BLOB, Kind.PARAMETER):
+        if token.kind in (TokenKind.STRING, TokenKind.BLOB, TokenKind.PARAMETER):
             yield token
         elif token.keyword in ("COLLATE", "AS"):  # the name of a collation or a type follows
-            while index < stop and tokens[index].kind in (Kind.WORD, Kind.QUOTED):
+            while index < stop and tokens[index].kind in (TokenKind.WORD, TokenKind.QUOTED):
                 index += 1
-        elif token.kind not in (Kind.WORD, Kind.QUOTED) or token.keyword in _EXPRESSION_WORDS:
+        elif (
+            token.kind not in (TokenKind.WORD, TokenKind.QUOTED)
+            or token.keyword in _EXPRESSION_WORDS
+        ):
             continue
         elif index == stop or tokens[index].text != "(":
             yield token
@@ -344,6 +359,9 @@ def _results(tokens: Sequence[Token], start: int, stop: int) -> Iterator[Token]:
         if token.text == "(" and fold(before.name) in TIME_ARGUMENTS:
             index = closing(tokens, index)
             continue
-        if before.text.upper() in _BEFORE_RESULT and token.kind in (Kind.STRING, Kind.PARAMETER):
+        if before.text.upper() in _BEFORE_RESULT and token.kind in (
+            TokenKind.STRING,
+            TokenKind.PARAMETER,
+        ):
             yield token
         index += 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from pyrqlite._sql.tokens import Kind, Token
+from pyrqlite._sql.tokens import Token, TokenKind
 
 _UPPER = re.compile("[A-Z]+")
 
@@ -38,9 +38,9 @@ _NOT_NAMES = words(
 
 def is_name(token: Token) -> bool:
     """Return whether the token is an identifier, if one can be in its place. A string in double quotes counts."""
-    if token.kind is Kind.WORD:
+    if token.kind is TokenKind.WORD:
         return token.keyword not in _NOT_NAMES
-    return token.kind is Kind.QUOTED
+    return token.kind is TokenKind.QUOTED
 
 
 # After these words an expression or a name begins: no operand ends with them.
@@ -55,6 +55,10 @@ _BEFORE_OPERAND = words(
 
 def ends_operand(token: Token) -> bool:
     """Return whether an operand of an expression can end with this token."""
-    if token.kind is Kind.WORD:
+    if token.kind is TokenKind.WORD:
         return token.keyword not in _BEFORE_OPERAND
-    return token.text == ")" or token.kind not in (Kind.OPERATOR, Kind.SPACE, Kind.ILLEGAL)
+    return token.text == ")" or token.kind not in (
+        TokenKind.OPERATOR,
+        TokenKind.SPACE,
+        TokenKind.ILLEGAL,
+    )

@@ -12,7 +12,7 @@ from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.select import keyword_at
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind, cached, closing, parse
-from pyrqlite._sql.tokens import Kind, Token, quote_text
+from pyrqlite._sql.tokens import Token, TokenKind, quote_text
 from pyrqlite.errors import NotSupportedError
 
 # What binds stronger than LIKE.
@@ -32,7 +32,7 @@ def with_case_sensitive_like(statement: Statement) -> Statement:
     for index in range(1, len(tokens) - 1):
         # SQLite also allows a column with this name, and like() is a function.
         before = tokens[index - 2 if tokens[index - 1].keyword == "NOT" else index - 1]
-        is_operator = before.kind is not Kind.OPERATOR or before.text == ")"
+        is_operator = before.kind is not TokenKind.OPERATOR or before.text == ")"
         if tokens[index].keyword == "LIKE" and is_operator and before.keyword not in _BEFORE_NAME:
             edits += _edits(tokens, index)
     return parse(splice(statement.text, edits)) if edits else statement
@@ -44,7 +44,7 @@ def _edits(tokens: Sequence[Token], like: int) -> list[Edit]:
     signs = [(quote_text(sign), quote_text(other)) for sign, other in _SIGNS]
     edits = [Edit(tokens[like].start, tokens[like].end, "GLOB")]
     if keyword_at(tokens, end) == "ESCAPE":
-        if end + 1 == len(tokens) or tokens[end + 1].kind is not Kind.STRING:
+        if end + 1 == len(tokens) or tokens[end + 1].kind is not TokenKind.STRING:
             raise NotSupportedError(
                 "with PRAGMA case_sensitive_like, ESCAPE needs a text such as '\\': write it into the statement"
             )

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from pyrqlite._sql.tokens import Kind, Token
+from pyrqlite._sql.tokens import Token, TokenKind
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
 from pyrqlite.types import AS_THEY_ARE, Value
 
@@ -31,7 +31,7 @@ class Placeholders:
         self.occurrences: list[tuple[int, Token]] = []
         named: dict[int, str] = {}
         for token in tokens:
-            if token.kind is not Kind.PARAMETER:
+            if token.kind is not TokenKind.PARAMETER:
                 continue
             text = token.text
             if text == "?":

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any, Protocol
 
-from pyrqlite._sql.tokens import Kind, significant
+from pyrqlite._sql.tokens import TokenKind, significant
 from pyrqlite.errors import ProgrammingError
 
 
@@ -107,5 +107,5 @@ def _first_misplaced(sql: str, inserted: tuple[tuple[int, str], ...]) -> int | N
         token = tokens.pop(start, None)
         if token is None or token.text != text:
             return index
-    others = any(token.kind is Kind.PARAMETER for token in tokens.values())
+    others = any(token.kind is TokenKind.PARAMETER for token in tokens.values())
     return len(inserted) if others else None

@@ -12,7 +12,7 @@ import re
 from typing import NamedTuple
 
 
-class Kind(enum.Enum):
+class TokenKind(enum.Enum):
     """What a token is."""
 
     WORD = "word"  # a keyword or a bare identifier
@@ -29,7 +29,7 @@ class Kind(enum.Enum):
 class Token(NamedTuple):
     """One token: what it is, its text as written, and where in the SQL it starts."""
 
-    kind: Kind
+    kind: TokenKind
     text: str
     start: int
 
@@ -42,12 +42,12 @@ class Token(NamedTuple):
     def keyword(self) -> str:
         """The word in upper case. Empty for all but bare words, and for words beyond ASCII: SQLite has no such
         keywords."""
-        return self.text.upper() if self.kind is Kind.WORD and self.text.isascii() else ""
+        return self.text.upper() if self.kind is TokenKind.WORD and self.text.isascii() else ""
 
     @property
     def name(self) -> str:
         """The identifier or string without its quotes."""
-        return unquote(self.text) if self.kind is not Kind.WORD else self.text
+        return unquote(self.text) if self.kind is not TokenKind.WORD else self.text
 
 
 # SQLite's identifiers: letters, digits, underscore, dollar (not first) and everything beyond ASCII.
@@ -71,7 +71,7 @@ _TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_KINDS = {kind.name: kind for kind in Kind}
+_KINDS = {kind.name: kind for kind in TokenKind}
 
 
 def tokenize(sql: str) -> list[Token]:

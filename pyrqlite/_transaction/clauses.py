@@ -12,7 +12,7 @@ from pyrqlite._sql.identifiers import fold, is_name
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, closing
-from pyrqlite._sql.tokens import Kind, Token, significant
+from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite.types import Value
 
 
@@ -167,16 +167,16 @@ class Clauses:
 
     def _operand(self, tokens: Sequence[Token]) -> Operand | None:
         sign = 1
-        if len(tokens) == 2 and tokens[0].text == "-" and tokens[1].kind is Kind.NUMBER:
+        if len(tokens) == 2 and tokens[0].text == "-" and tokens[1].kind is TokenKind.NUMBER:
             sign, tokens = -1, tokens[1:]
         if len(tokens) != 1:
             return None
         [token] = tokens
-        if token.kind is Kind.PARAMETER:
+        if token.kind is TokenKind.PARAMETER:
             return Operand(self._numbers[token.start])
-        if token.kind is Kind.STRING:
+        if token.kind is TokenKind.STRING:
             return Operand(None, token.name)
-        if token.kind is Kind.NUMBER:
+        if token.kind is TokenKind.NUMBER:
             is_integer = token.text.isdigit() and int(token.text) < 1 << 63
             return Operand(None, sign * int(token.text)) if is_integer else None
         return NULL if token.keyword == "NULL" else None
@@ -188,7 +188,7 @@ def clauses_of(statement: Statement, schema: Schema, table: Table) -> Clauses:
     return Clauses(statement, table)
 
 
-class Source(NamedTuple):
+class JoinedTable(NamedTuple):
     """A table in a FROM clause, and the conditions `a.x = b.y` of its ON, each as folded (a, x, b, y)."""
 
     table: Table
@@ -196,7 +196,7 @@ class Source(NamedTuple):
     links: Sequence[Sequence[str]]
 
 
-def sources_in(tokens: Sequence[Token], schema: Schema) -> list[Source]:
+def sources_in(tokens: Sequence[Token], schema: Schema) -> list[JoinedTable]:
     """Parse a FROM clause. Return nothing unless it has only ordinary tables, and INNER and LEFT JOINs with ON."""
     words = {index: token.keyword or token.text for index, token in at_depth_zero(tokens, 0)}
     if not {",", "RIGHT", "FULL", "CROSS", "NATURAL"}.isdisjoint(words.values()):
@@ -216,7 +216,7 @@ def sources_in(tokens: Sequence[Token], schema: Schema) -> list[Source]:
             for first, last in _conjuncts(tokens, on + 1, stop)
             if [token.text for token in tokens[first + 1 : last : 2]] == [".", "=", "."]
         ]
-        found.append(Source(table, names[-1], links))
+        found.append(JoinedTable(table, names[-1], links))
     return found
 
 

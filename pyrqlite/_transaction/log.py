@@ -54,7 +54,7 @@ class Isolation(enum.Enum):
     READ_COMMITTED = "READ COMMITTED"
 
 
-Rows = Sequence[tuple[Any, ...]]
+ObservedRows = Sequence[tuple[Any, ...]]
 
 
 @dataclass(slots=True)
@@ -73,9 +73,9 @@ class Observation:
     names: Names
     keys: Sequence[Any]
     time: int
-    rows: Rows
+    rows: ObservedRows
     items: Sequence[Item]
-    read: Callable[[Sequence[Result]], Rows]
+    read: Callable[[Sequence[Result]], ObservedRows]
     after: Sequence[Item] | None = None
     is_ordered: bool = False
     is_wide: bool = False
@@ -152,7 +152,7 @@ class Write:
         self,
         time: int,
         items: Sequence[Item],
-        read: Callable[[Sequence[Result]], Rows],
+        read: Callable[[Sequence[Result]], ObservedRows],
         results: Sequence[Result],
         after: Sequence[Item] | None = None,
     ) -> Observation:

@@ -22,7 +22,7 @@ from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, cached_by_schema, w
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.tokens import Kind, quote_name, quote_text
+from pyrqlite._sql.tokens import TokenKind, quote_name, quote_text
 from pyrqlite._transaction.driver_tables import ROW_KEYS
 
 _SECONDS = 1.0
@@ -172,7 +172,7 @@ def _open_cells(statement: Statement, insert: Insert, place: int) -> list[_Place
         if place >= len(ranges) or ranges[place][1] - ranges[place][0] != 1:
             return None
         cell = tokens[ranges[place][0]]
-        if cell.kind is not Kind.PARAMETER and cell.keyword != "NULL":
+        if cell.kind is not TokenKind.PARAMETER and cell.keyword != "NULL":
             return None
         number = occurrences.get(cell.start)
         if number is None:

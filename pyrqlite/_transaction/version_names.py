@@ -28,7 +28,7 @@ from pyrqlite._sql.tokens import quote_name
 from pyrqlite._transaction.clauses import (
     Cells,
     Equality,
-    Source,
+    JoinedTable,
     clauses_of,
     has_query,
     shows_rowid,
@@ -248,7 +248,7 @@ class _Narrow:
     # SELECT
 
     def select(
-        self, sources: Sequence[Source], where: int
+        self, sources: Sequence[JoinedTable], where: int
     ) -> Callable[[Sequence[Value]], Names | None] | None:
         """Do the same as `find` for a query, whose first table is this one.
 
@@ -357,7 +357,7 @@ class _Narrow:
 
 
 def _join(
-    source: Source, earlier: Mapping[str, Table]
+    source: JoinedTable, earlier: Mapping[str, Table]
 ) -> tuple[str, list[tuple[str, str, Column]]] | None:
     """Return the JOIN for a query of keys, and the columns that name its rows, each with a prefix and an alias.
 

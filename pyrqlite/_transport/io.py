@@ -15,7 +15,7 @@ from pyrqlite.node import Node
 PIECE = 1 << 16
 
 
-class Kind(enum.Enum):
+class RequestKind(enum.Enum):
     """What a request is for. That decides which node is asked, and what a failure means.
 
     `repeatable`: it may be sent again without harm, even if it arrived. `led`: only the leader can answer it.
@@ -84,7 +84,7 @@ class Request(NamedTuple):
     method: str
     target: str
     body: bytes | None
-    kind: Kind
+    kind: RequestKind
     timeout: float | None
     upload: Upload | None = None
     download: Download | None = None

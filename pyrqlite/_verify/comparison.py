@@ -21,15 +21,15 @@ from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.session import send_statements
 from pyrqlite._protocol.messages import EXECUTE, Item, item
-from pyrqlite._transport.io import Kind
-from pyrqlite._verify.report import Member, Report, Row, TableReport
-from pyrqlite._verify.tables import COPY, SCHEMA, Key, Sql, Table, end_of_piece, find_tables
+from pyrqlite._transport.io import RequestKind
+from pyrqlite._verify.report import ComparedNode, ComparedRow, Report, TableReport
+from pyrqlite._verify.tables import COPY, SCHEMA, ComparedTable, Key, Sql, end_of_piece, find_tables
 from pyrqlite._verify.untracked_writes import find_untracked
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, OperationalError, ProgrammingError
 from pyrqlite.options import Options, resolve
 
-Rows = list[tuple[Any, ...]]
+ComparedRows = list[tuple[Any, ...]]
 
 _TARGET = f"{EXECUTE}&transaction{REDIRECT}"
 
@@ -75,7 +75,7 @@ def verify(
         return report
 
 
-def _members(connection: Connection, wait: float) -> list[Member]:
+def _members(connection: Connection, wait: float) -> list[ComparedNode]:
     """Return the nodes of the cluster, the leader first."""
     options = connection.options
     deadline = time.monotonic() + wait
@@ -103,8 +103,8 @@ def _ask_node(connection: Connection, url: str) -> NodeInfo:
     return NodeInfo(store["node_id"], store["addr"], url, True, leads, True)
 
 
-def _member(connection: Connection, node: NodeInfo) -> Member:
-    member = Member(node.id, node.api_address, node.address, node.leader, node.voter)
+def _member(connection: Connection, node: NodeInfo) -> ComparedNode:
+    member = ComparedNode(node.id, node.api_address, node.address, node.leader, node.voter)
     if not node.reachable or node.api_address is None:
         member.problem = f"cannot be reached: {node.error or 'it has no API address'}"
         return member
@@ -121,14 +121,14 @@ def _member(connection: Connection, node: NodeInfo) -> Member:
     return member
 
 
-def _reader(options: Options, member: Member) -> Connection:
+def _reader(options: Options, member: ComparedNode) -> Connection:
     """Return a connection that reads what this node holds, and never asks another one."""
     scheme, _, host = str(member.address).partition("://")
     own = dataclasses.replace(options, scheme=scheme, host=host, discovery=False, level="none")
     return Connection(own)
 
 
-def _are_same(one: Rows, other: Rows) -> bool:
+def _are_same(one: ComparedRows, other: ComparedRows) -> bool:
     """Return whether all values are equal and of one type: to Python, 1 equals 1.0."""
     types, other_types = (map(type, chain.from_iterable(rows)) for rows in (one, other))
     return one == other and all(map(operator.is_, types, other_types))
@@ -176,7 +176,7 @@ class _Comparison:
                 # A VACUUM may have given the rows other rowids on one node.
                 self._compare_contents(table, report)
 
-    def _compare(self, table: Table, report: TableReport) -> None:
+    def _compare(self, table: ComparedTable, report: TableReport) -> None:
         after: Key | None = None
         while self._members(report):
             end: Key | None = None
@@ -184,7 +184,7 @@ class _Comparison:
                 with self._failures_of(member, report):
                     end = end_of_piece(self._read(member, table.sizes(after, end))) or end
             query = table.rows(after, end)
-            found: dict[str, Rows] = {}
+            found: dict[str, ComparedRows] = {}
             for member in self._members(report):
                 with self._failures_of(member, report):
                     found[member.id] = self._read(member, query)
@@ -196,7 +196,7 @@ class _Comparison:
                 return
             after = end
 
-    def _compare_contents(self, table: Table, report: TableReport) -> None:
+    def _compare_contents(self, table: ComparedTable, report: TableReport) -> None:
         """Compare how often each row occurs in the complete table, whatever its rowid."""
         report.forget()
         query = dataclasses.replace(table, order=()).rows(None, None)
@@ -210,7 +210,9 @@ class _Comparison:
                 rows[at] = (repr(row), seen[repr(row)], *row)
         self._note(dataclasses.replace(table, order=("content", "number")), report, found)
 
-    def _note(self, table: Table, report: TableReport, found: dict[str, Rows]) -> None:
+    def _note(
+        self, table: ComparedTable, report: TableReport, found: dict[str, ComparedRows]
+    ) -> None:
         """Add the rows that differ to the report."""
         if not self._members(report):
             return
@@ -228,15 +230,15 @@ class _Comparison:
             }
             if others:
                 most = len(report.shown) + 1 if table is SCHEMA else self._most_rows
-                report.add(Row(table.columns, table.key, row, others), most)
+                report.add(ComparedRow(table.columns, table.key, row, others), most)
 
-    def _members(self, report: TableReport) -> list[Member]:
+    def _members(self, report: TableReport) -> list[ComparedNode]:
         """Return the leader and the nodes to compare with it; none if one side is missing."""
         found = [each for each in self._report.compared if each.id not in report.problems]
         return found if len(found) > 1 and found[0].leader else []
 
     @contextmanager
-    def _failures_of(self, member: Member, report: TableReport) -> Iterator[None]:
+    def _failures_of(self, member: ComparedNode, report: TableReport) -> Iterator[None]:
         """Note why a node, or only its table, cannot be read, and go on without it."""
         try:
             yield
@@ -250,11 +252,11 @@ class _Comparison:
             else:
                 member.problem = str(error)
 
-    def _read(self, member: Member, query: Sql) -> Rows:
-        found: Rows = self._readers[member.id].execute(query.text, query.values).fetchall()
+    def _read(self, member: ComparedNode, query: Sql) -> ComparedRows:
+        found: ComparedRows = self._readers[member.id].execute(query.text, query.values).fetchall()
         return found
 
-    def _read_copies(self, report: TableReport, query: Sql) -> dict[str, Rows]:
+    def _read_copies(self, report: TableReport, query: Sql) -> dict[str, ComparedRows]:
         """Have all nodes copy these rows at the same entry of the log, and return the copies."""
         self.drop_copy()
         self._copies += 1
@@ -263,13 +265,13 @@ class _Comparison:
             f"DROP TABLE IF EXISTS {name}",  # the request may be sent again
             item(f"CREATE TABLE {name} AS {query.text}", query.values),
         )
-        found: dict[str, Rows] = {}
+        found: dict[str, ComparedRows] = {}
         for member in self._members(report):
             with self._failures_of(member, report):
                 found[member.id] = self._read_copy(member, name)
         return found
 
-    def _read_copy(self, member: Member, name: str) -> Rows:
+    def _read_copy(self, member: ComparedNode, name: str) -> ComparedRows:
         """Return the node's copy, after waiting until the node has made it."""
         waited, pause = 0.0, 0.01
         while True:
@@ -293,7 +295,7 @@ class _Comparison:
         session = self._connection.session
         timeout = self._connection.options.timeout
         answer = self._connection.run(
-            send_statements(session, _TARGET, list(items), timeout, Kind.REPEATABLE_WRITE)
+            send_statements(session, _TARGET, list(items), timeout, RequestKind.REPEATABLE_WRITE)
         )
         for result in answer.results:
             result.check()

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-Cells = tuple[Any, ...]
+ComparedCells = tuple[Any, ...]
 
 # Without a write since its last snapshot, the leader makes none, and keeps the old log: a node that gets the log
 # executes all statements again, with the clock of today.
@@ -16,7 +16,7 @@ _ANY_WRITE = '["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'
 
 
 @dataclass
-class Member:
+class ComparedNode:
     """A node of the cluster. `problem` says why it could not be compared, or not to the end."""
 
     id: str
@@ -28,7 +28,7 @@ class Member:
 
 
 @dataclass(frozen=True)
-class Row:
+class ComparedRow:
     """A row that differs: the leader's, and those of the nodes that have another one, by id.
 
     None stands for no such row. `key` are the names of the columns of the primary key.
@@ -36,8 +36,8 @@ class Row:
 
     columns: tuple[str, ...]
     key: tuple[str, ...]
-    leader: Cells | None
-    others: Mapping[str, Cells | None]
+    leader: ComparedCells | None
+    others: Mapping[str, ComparedCells | None]
 
     @property
     def table(self) -> str:
@@ -79,7 +79,7 @@ class TableReport:
     differing: int = 0
     nodes: dict[str, Counter[str]] = field(default_factory=dict)
     columns: Counter[str] = field(default_factory=Counter)
-    shown: list[Row] = field(default_factory=list)
+    shown: list[ComparedRow] = field(default_factory=list)
     problems: dict[str, str] = field(default_factory=dict)
 
     @property
@@ -87,7 +87,7 @@ class TableReport:
         """Whether a row is missing on one side."""
         return any(counts["missing"] or counts["extra"] for counts in self.nodes.values())
 
-    def add(self, row: Row, most: int) -> None:
+    def add(self, row: ComparedRow, most: int) -> None:
         """Count a row that differs, and keep it if it is one of the first `most`."""
         self.differing += 1
         for node in row.others:
@@ -112,13 +112,13 @@ class Report:
     were seen to write; None if that could not be checked.
     """
 
-    nodes: list[Member]
-    schema: list[Row] = field(default_factory=list)
+    nodes: list[ComparedNode]
+    schema: list[ComparedRow] = field(default_factory=list)
     tables: list[TableReport] = field(default_factory=list)
     untracked: list[str] | None = field(default_factory=list)
 
     @property
-    def compared(self) -> list[Member]:
+    def compared(self) -> list[ComparedNode]:
         """The nodes that could be compared."""
         return [member for member in self.nodes if member.problem is None]
 
@@ -194,7 +194,7 @@ class Report:
         )
 
 
-def _rows(what: str, rows: list[Row], width: int) -> Iterator[str]:
+def _rows(what: str, rows: list[ComparedRow], width: int) -> Iterator[str]:
     """Describe the rows, with each value cut if it is longer than `width`."""
     for row in rows:
         name = ", ".join(f"{column}={_shown(value, width)}" for column, value in row.name.items())

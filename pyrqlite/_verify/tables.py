@@ -39,7 +39,7 @@ class Sql(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Table:
+class ComparedTable:
     """A table: `order` are the columns that order its rows, and `key` those that name a row to people.
 
     `order` is the rowid, or the primary key of a table WITHOUT ROWID. `key` is empty if there is no primary key.
@@ -77,7 +77,7 @@ class Table:
 
 
 def end_of_piece(sizes: Sequence[Key]) -> Key | None:
-    """Return the key that ends a piece, by the rows of `Table.sizes`; None if a node can send all at once."""
+    """Return the key that ends a piece, by the rows of `ComparedTable.sizes`; None if a node can send all."""
     total = 0
     for *key, size in sizes:
         total += size
@@ -95,7 +95,7 @@ def _quoted(column: str) -> str:
     return f"t.{quote_name(column)}"
 
 
-SCHEMA = Table(
+SCHEMA = ComparedTable(
     "sqlite_schema",
     ("type", "name"),
     ("type", "name", "tbl_name", "sql"),
@@ -105,7 +105,7 @@ SCHEMA = Table(
 )
 
 
-def find_tables(connection: Connection, names: Sequence[str]) -> list[Table]:
+def find_tables(connection: Connection, names: Sequence[str]) -> list[ComparedTable]:
     """Return the leader's tables of these names, or all of them."""
     found = {
         fold(name): _table(name, bool(without_rowid), json.loads(columns), json.loads(key))
@@ -117,8 +117,8 @@ def find_tables(connection: Connection, names: Sequence[str]) -> list[Table]:
     return [table for name, table in found.items() if not names or name in map(fold, names)]
 
 
-def _table(name: str, without_rowid: bool, columns: list[str], key: list[str]) -> Table:
+def _table(name: str, without_rowid: bool, columns: list[str], key: list[str]) -> ComparedTable:
     folded = [fold(column) for column in columns]
     rowids = [rowid for rowid in _ROWID_NAMES if rowid not in folded]
     order = key if without_rowid else rowids[:1]
-    return Table(name, tuple(order), tuple(columns), tuple(key), quote_name(name))
+    return ComparedTable(name, tuple(order), tuple(columns), tuple(key), quote_name(name))

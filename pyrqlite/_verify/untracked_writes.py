@@ -12,7 +12,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Column
 from pyrqlite._transaction.driver_tables import VERSIONS
 from pyrqlite._transaction.version_names import EVERYTHING, bucket, key_column
-from pyrqlite._verify.tables import Key, Table, end_of_piece, find_tables
+from pyrqlite._verify.tables import ComparedTable, Key, end_of_piece, find_tables
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, ProgrammingError
 
@@ -64,8 +64,8 @@ def _versions(connection: Connection, level: str) -> set[tuple[str, int]]:
 
 
 def _read_all(
-    reader: Connection, keys: Mapping[Table, Column | None]
-) -> Iterator[tuple[Table, set[tuple[str, int]]]]:
+    reader: Connection, keys: Mapping[ComparedTable, Column | None]
+) -> Iterator[tuple[ComparedTable, set[tuple[str, int]]]]:
     """Yield the tables with their checksums, except those that are gone or have text that is not UTF-8."""
     for table, key in keys.items():
         try:
@@ -75,7 +75,9 @@ def _read_all(
                 raise
 
 
-def _checksums(reader: Connection, table: Table, key: Column | None) -> set[tuple[str, int]]:
+def _checksums(
+    reader: Connection, table: ComparedTable, key: Column | None
+) -> set[tuple[str, int]]:
     """Return the finest names that the rows of a table have, each with a checksum of its rows."""
     sums: Counter[str] = Counter()
     name = fold(table.name)

@@ -14,7 +14,7 @@ from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import REQUEST, Item, parse_answer
 from pyrqlite._transaction.driver_tables import CREATE, VERSIONS, create
 from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
-from pyrqlite._transport.io import Flow, Kind, Request, Response
+from pyrqlite._transport.io import Flow, Request, RequestKind, Response
 from pyrqlite.admin.checks import Check, DumpCheck, GzipCheck, SqliteCheck, check_complete
 from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile
 from pyrqlite.admin.operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin
@@ -90,7 +90,7 @@ def backup(
     download = FileDownload(file, form.check, progress)
     timeout = call_timeout(session, timeout)
     target = form.target + ("&redirect" if at is None else "&noleader")
-    request = Request("GET", target, None, Kind.ADMIN, timeout, download=download)
+    request = Request("GET", target, None, RequestKind.ADMIN, timeout, download=download)
     yield from send_to(session, at, request)
     check_complete(download.check)
     return download.done
@@ -99,12 +99,14 @@ def backup(
 def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
     """Replace the database by a SQLite file, or run a file of SQL."""
     source, timeout = upload.source, call_timeout(session, timeout)
-    yield from send_request(session.cluster, Request("POST", _LOAD, _NOTHING, Kind.ADMIN, timeout))
+    yield from send_request(
+        session.cluster, Request("POST", _LOAD, _NOTHING, RequestKind.ADMIN, timeout)
+    )
     if not source.is_database:
         yield from _drop_own_tables(session, [*filter(source.creates, CREATE)], timeout)
     try:
         response = yield from send_request(
-            session.cluster, Request("POST", _LOAD, None, Kind.WRITE, timeout, upload=upload)
+            session.cluster, Request("POST", _LOAD, None, RequestKind.WRITE, timeout, upload=upload)
         )
         _check_loaded(response, source)
     except OutcomeUnknownError as error:
@@ -129,7 +131,9 @@ def _drop_own_tables(session: Session, tables: Sequence[str], timeout: float | N
         *(f"DROP TABLE IF EXISTS {t}" for t in tables),
     ]
     target = f"{REQUEST}&transaction{REDIRECT}"
-    answer = yield from send_statements(session, target, items, timeout, Kind.REPEATABLE_WRITE)
+    answer = yield from send_statements(
+        session, target, items, timeout, RequestKind.REPEATABLE_WRITE
+    )
     for result in answer.results:
         result.check()
     session.database.clock.read(answer.results[2])
@@ -184,7 +188,7 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
     if at is None and len(session.options.nodes()) > 1:
         raise InterfaceError("several nodes are known: say which one to boot with `node`")
     timeout = call_timeout(session, timeout)
-    request = Request("POST", "/boot", None, Kind.WRITE, timeout, upload=upload)
+    request = Request("POST", "/boot", None, RequestKind.WRITE, timeout, upload=upload)
     try:
         if at is None:
             yield from send_to_node(session.options.nodes()[0], request)

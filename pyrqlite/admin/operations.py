@@ -13,7 +13,7 @@ from pyrqlite._engine.session import Session, call_options
 from pyrqlite._engine.write import write_script
 from pyrqlite._protocol.errors import http_error
 from pyrqlite._sql.statement import parse
-from pyrqlite._transport.io import Flow, Kind, Request, Response, Send, TransportError
+from pyrqlite._transport.io import Flow, Request, RequestKind, Response, Send, TransportError
 from pyrqlite.errors import (
     AccessDeniedError,
     InterfaceError,
@@ -71,7 +71,7 @@ def step_down(session: Session, to: str | None, wait: bool, timeout: float | Non
     """Transfer the leadership to the node with the id `to`, or to any."""
     body = None if to is None else json.dumps({"id": to}).encode()
     target = "/leader?timeout=30s&redirect" + ("&wait" if wait else "")
-    request = Request("POST", target, body, Kind.WRITE, call_timeout(session, timeout))
+    request = Request("POST", target, body, RequestKind.WRITE, call_timeout(session, timeout))
     try:
         yield from send_request(session.cluster, request)
     except OutcomeUnknownError as error:
@@ -115,7 +115,7 @@ def remove_node(session: Session, id: str, wait: float, timeout: float | None) -
             f"the cluster has no node with the id {id!r}: there are {', '.join(sorted(known))}"
         )
     body = json.dumps({"id": id}).encode()
-    request = Request("DELETE", _REMOVE, body, Kind.ADMIN, call_timeout(session, timeout))
+    request = Request("DELETE", _REMOVE, body, RequestKind.ADMIN, call_timeout(session, timeout))
     yield from send_request(session.cluster, request)
 
 
@@ -128,7 +128,7 @@ def snapshot(
             f"trailing_logs={trailing_logs} is not a number of log entries: pass 0 or more"
         )
     target = f"/snapshot?trailing_logs={trailing_logs}"
-    request = Request("POST", target, None, Kind.ADMIN, call_timeout(session, timeout))
+    request = Request("POST", target, None, RequestKind.ADMIN, call_timeout(session, timeout))
     try:
         yield from send_to(session, at, request)
     except OperationalError as error:
@@ -200,5 +200,5 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
 
 
 def _get(session: Session, at: NodeChoice, target: str, timeout: float | None) -> Flow[Response]:
-    request = Request("GET", target, None, Kind.ADMIN, call_timeout(session, timeout))
+    request = Request("GET", target, None, RequestKind.ADMIN, call_timeout(session, timeout))
     return send_to(session, at, request)

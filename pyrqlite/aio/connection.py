@@ -24,7 +24,7 @@ from pyrqlite._engine.savepoints import (
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow
-from pyrqlite._watch import Watch
+from pyrqlite._watch import WatchedQuery
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor
@@ -146,7 +146,7 @@ class AsyncConnection(BaseConnection[R]):
             with suppress(RuntimeError):  # the loop was closed
                 self.loop.call_soon_threadsafe(changed.set)
 
-        watch = Watch(self.session, self.defaults, notify)
+        watch = WatchedQuery(self.session, self.defaults, notify)
         try:
             while True:
                 changed.clear()

@@ -16,7 +16,7 @@ import tenacity
 
 import pyrqlite
 from pyrqlite import Error, OutcomeUnknownError
-from pyrqlite._transport.io import Kind, Request, Response
+from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.connection import Connection
 from pyrqlite.node import Node
 from tests.properties import STEP
@@ -137,7 +137,7 @@ def test_telling_is_interrupted_itself() -> None:
 
         def interrupted(node: Node, request: Request) -> Response:
             response: Response = send(node, request)
-            if request.kind is Kind.WRITE:
+            if request.kind is RequestKind.WRITE:
                 raise KeyboardInterrupt
             return response
 

@@ -19,7 +19,7 @@ from pyrqlite._cluster.discovery import find_leader
 from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.session import send_statements
 from pyrqlite._runner import run
-from pyrqlite._transport.io import Kind, Request, Response
+from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.node import Node
 from pyrqlite.options import Options as DriverOptions
 from rqlite_embedded import EmbeddedServer, Options
@@ -33,7 +33,9 @@ Answer = tuple[int, dict[str, str], bytes]
 def write(connection: Connection) -> None:
     """Send a write, and nothing else."""
     target = f"/db/execute?x{REDIRECT}"
-    connection.run(send_statements(connection.session, target, ["DELETE FROM t"], 3.0, Kind.WRITE))
+    connection.run(
+        send_statements(connection.session, target, ["DELETE FROM t"], 3.0, RequestKind.WRITE)
+    )
 
 
 class Liar:

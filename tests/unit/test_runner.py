@@ -21,9 +21,9 @@ from pyrqlite._transport.io import (
     AnswerLost,
     DeadlineExceeded,
     Flow,
-    Kind,
     NotSent,
     Request,
+    RequestKind,
     Response,
     Send,
     SendAll,
@@ -35,8 +35,8 @@ from pyrqlite.node import Node
 from tests.unit.nodes import Answering, Nodes, attempts, cluster, no_leader, results, session
 
 NODES = [Node("http", name, 4001) for name in "abc"]
-GET = Request("GET", "/status", None, Kind.ADMIN, 0.9)
-WRITE = Request("POST", f"/db/execute?{REDIRECT}", b"[]", Kind.WRITE, 3.0)
+GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
+WRITE = Request("POST", f"/db/execute?{REDIRECT}", b"[]", RequestKind.WRITE, 3.0)
 OK = results({"rows_affected": 1})
 
 

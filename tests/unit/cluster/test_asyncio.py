@@ -12,8 +12,8 @@ from pyrqlite._cluster.discovery import find_leader
 from pyrqlite._transport.io import (
     AnswerLost,
     Flow,
-    Kind,
     Request,
+    RequestKind,
     Response,
     Send,
     SendAll,
@@ -24,7 +24,7 @@ from pyrqlite.node import Node
 from tests.unit.nodes import cluster
 
 NODES = [Node("http", name, 4001) for name in "abc"]
-GET = Request("GET", "/status", None, Kind.ADMIN, 0.9)
+GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
 
 
 def ask_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:

@@ -15,7 +15,7 @@ from pyrqlite._cluster.discovery import (
 from pyrqlite._transport.io import (
     DeadlineExceeded,
     Flow,
-    Kind,
+    RequestKind,
     Response,
     SendAll,
     SendResult,
@@ -231,7 +231,7 @@ class TestLookingAround:
         }
         known = made(discovery=False)
         self.look(World(nodes), known)
-        assert known.nodes.choose(Kind.ANY_NODE).host == "b"
+        assert known.nodes.choose(RequestKind.ANY_NODE).host == "b"
         assert known.nodes.is_in_backoff(known.nodes.seeds[2])
 
 
@@ -239,12 +239,12 @@ class TestWhen:
     """Looking around costs short-lived connections nothing."""
 
     def test_not_at_once(self) -> None:
-        assert not made().is_update_due(Kind.WRITE)
+        assert not made().is_update_due(RequestKind.WRITE)
 
     def test_one_of_all_threads(self) -> None:
         known = made()
         known.next_update = 0.0
-        assert [known.is_update_due(Kind.WRITE) for _ in range(3)] == [True, False, False]
+        assert [known.is_update_due(RequestKind.WRITE) for _ in range(3)] == [True, False, False]
 
     def test_never_without_a_use(self) -> None:
         known = made("a", discovery=False)
@@ -254,8 +254,8 @@ class TestWhen:
     def test_only_for_reads_without_discovery(self) -> None:
         known = made(discovery=False)
         known.next_update = 0.0
-        assert not known.is_update_due(Kind.WRITE)
-        assert known.is_update_due(Kind.ANY_NODE)
+        assert not known.is_update_due(RequestKind.WRITE)
+        assert known.is_update_due(RequestKind.ANY_NODE)
 
 
 class TestSingleFlight:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pyrqlite import InterfaceError
 from pyrqlite._cluster.node_pool import FIRST_BACKOFF, LONGEST_BACKOFF, Member, NodePool
-from pyrqlite._transport.io import Kind
+from pyrqlite._transport.io import RequestKind
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.selectors import (
     Candidates,
@@ -49,7 +49,7 @@ class TestRests:
     def test_a_node_that_failed_is_asked_last(self, pool: NodePool) -> None:
         pool.mark_failed(A)
         assert pool.others(()) == [B, C, A]
-        assert pool.choose(Kind.WRITE) == pool.choose(Kind.ANY_NODE) == B
+        assert pool.choose(RequestKind.WRITE) == pool.choose(RequestKind.ANY_NODE) == B
 
     def test_its_rest_ends(self, pool: NodePool, clock: Clock) -> None:
         pool.mark_failed(A)
@@ -86,8 +86,8 @@ class TestRests:
             pool.mark_failed(node)
             clock.now += 0.1
         assert pool.others(()) == [B, C, A]
-        assert pool.choose(Kind.WRITE) == B
-        assert pool.choose(Kind.ANY_NODE) in (A, B, C)
+        assert pool.choose(RequestKind.WRITE) == B
+        assert pool.choose(RequestKind.ANY_NODE) in (A, B, C)
 
     def test_what_is_learnt_while_a_read_chooses_counts_for_the_next(self, clock: Clock) -> None:
         class Learning:
@@ -106,23 +106,23 @@ class TestRests:
         own.mark_failed(B)
         clock.now += FIRST_BACKOFF
         learning.looks = 3
-        assert own.choose(Kind.ANY_NODE) == A
+        assert own.choose(RequestKind.ANY_NODE) == A
         assert learning.looks < 0
-        assert own.choose(Kind.ANY_NODE) == B
+        assert own.choose(RequestKind.ANY_NODE) == B
 
     def test_a_read_goes_back_when_a_backoff_is_over(self, clock: Clock) -> None:
         pool = NodePool([A, B], Leader(), clock)
         pool.mark_failed(A)
-        assert pool.choose(Kind.ANY_NODE) == B
+        assert pool.choose(RequestKind.ANY_NODE) == B
         clock.now += FIRST_BACKOFF
-        assert pool.choose(Kind.ANY_NODE) == A
+        assert pool.choose(RequestKind.ANY_NODE) == A
 
 
 class TestLeader:
     def test_is_asked_first_where_it_is_known(self, pool: NodePool) -> None:
-        assert pool.choose(Kind.WRITE) == A
+        assert pool.choose(RequestKind.WRITE) == A
         pool.set_leader(C)
-        assert pool.choose(Kind.WRITE) == pool.choose(Kind.READ) == C
+        assert pool.choose(RequestKind.WRITE) == pool.choose(RequestKind.READ) == C
 
     @pytest.mark.parametrize("how", ["mark_failed", "unset_leader"])
     def test_is_forgotten(self, pool: NodePool, clock: Clock, how: str) -> None:
@@ -167,13 +167,13 @@ class TestMembers:
         assert pool.others(()) == [A, B, C]
 
     def test_read_replicas_answer_auto(self, pool: NodePool) -> None:
-        assert pool.choose(Kind.AUTO) == A
+        assert pool.choose(RequestKind.AUTO) == A
         pool.set_leader(B)
         pool.set_members({B: Member("2", True), C: Member("3", False)}, ())
-        assert pool.choose(Kind.AUTO) == C
+        assert pool.choose(RequestKind.AUTO) == C
         pool.mark_failed(C)
-        assert pool.choose(Kind.AUTO) == B
-        assert pool.choose(Kind.WRITE) == B
+        assert pool.choose(RequestKind.AUTO) == B
+        assert pool.choose(RequestKind.WRITE) == B
 
 
 class TestNearest:
@@ -218,12 +218,12 @@ class TestNearest:
     def test_outliers_weigh_little(self, pool: NodePool) -> None:
         pool.add_latency(A, 0.001)
         pool.add_latency(B, 0.002)
-        assert pool.choose(Kind.ANY_NODE) == A
+        assert pool.choose(RequestKind.ANY_NODE) == A
         pool.add_latency(A, 0.003)
-        assert pool.choose(Kind.ANY_NODE) == A
+        assert pool.choose(RequestKind.ANY_NODE) == A
         for _ in range(20):
             pool.add_latency(A, 0.020)
-        assert pool.choose(Kind.ANY_NODE) == B
+        assert pool.choose(RequestKind.ANY_NODE) == B
 
 
 class TestSelectors:
@@ -262,10 +262,10 @@ class TestSelectors:
         last: NodeSelector = Last()
         assert make_selector(last) is last
         own = NodePool([A, B, C], last)
-        assert own.choose(Kind.ANY_NODE) == C
+        assert own.choose(RequestKind.ANY_NODE) == C
         own.mark_failed(C)
-        assert own.choose(Kind.ANY_NODE) == B
-        assert own.choose(Kind.WRITE) == A
+        assert own.choose(RequestKind.ANY_NODE) == B
+        assert own.choose(RequestKind.WRITE) == A
 
 
 @pytest.mark.parametrize(

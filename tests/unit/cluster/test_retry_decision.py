@@ -16,7 +16,7 @@ from pyrqlite._engine.send_write import send_write
 from pyrqlite._engine.session import send_statements
 from pyrqlite._protocol.messages import EXECUTE
 from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS
-from pyrqlite._transport.io import AnswerLost, Kind, NotSent
+from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
     Answering,
@@ -77,9 +77,9 @@ FAILURES: dict[Failure, list[Answering]] = {
 # What each kind of request does, in the words of the documentation.
 F, W, E, X, U = Action.FOLLOW, Action.WAIT, Action.ELSEWHERE, Action.FAIL, Action.UNKNOWN
 COLUMNS = (
-    (Kind.READ, Kind.REPEATABLE_WRITE, Kind.ADMIN),
-    (Kind.ANY_NODE, Kind.AUTO),
-    (Kind.WRITE,),
+    (RequestKind.READ, RequestKind.REPEATABLE_WRITE, RequestKind.ADMIN),
+    (RequestKind.ANY_NODE, RequestKind.AUTO),
+    (RequestKind.WRITE,),
 )
 EXPECTED = {
     Failure.NOT_SENT: (E, E, E),
@@ -99,18 +99,18 @@ OK = results({"rows_affected": 1})
 
 
 def test_table_is_complete() -> None:
-    assert set(Kind) == {kind for column in COLUMNS for kind in column}
-    for kind in Kind:
+    assert set(RequestKind) == {kind for column in COLUMNS for kind in column}
+    for kind in RequestKind:
         [column] = [number for number, kinds in enumerate(COLUMNS) if kind in kinds]
         assert {failure: action_after(failure, kind) for failure in Failure} == {
             failure: row[column] for failure, row in EXPECTED.items()
         }
 
 
-Sent = Kind | None  # None is a write with an idempotency key
+Sent = RequestKind | None  # None is a write with an idempotency key
 CELLS = [
     pytest.param(kind, failure, answer, id=f"{kind and kind.name}-{failure.name}-{number}")
-    for kind, failure in itertools.product([*Kind, None], Failure)
+    for kind, failure in itertools.product([*RequestKind, None], Failure)
     for number, answer in enumerate(FAILURES[failure])
 ]
 
@@ -206,7 +206,7 @@ PLAYS: dict[Action, Callable[[Sent, Answering], None]] = {
 
 @pytest.mark.parametrize(("kind", "failure", "answer"), CELLS)
 def test_cell(kind: Sent, failure: Failure, answer: Answering) -> None:
-    PLAYS[action_after(failure, kind or Kind.WRITE)](kind, answer)
+    PLAYS[action_after(failure, kind or RequestKind.WRITE)](kind, answer)
 
 
 @pytest.mark.parametrize(("kind", "failure", "answer"), CELLS)
@@ -227,7 +227,7 @@ UNREACHABLE = [redirect("http://leader:4001/"), NotSent("no route")]
 class TestForwarded:
     """Where the leader cannot be reached, a node passes the request on: what it says then proves nothing."""
 
-    def told(self, kind: Kind, *answers: Answering) -> Told:
+    def told(self, kind: RequestKind, *answers: Answering) -> Told:
         nodes = Nodes(*answers, *[OK] * 3)
         made = session(retry=attempts(3), translate_address=lambda url: None)
         try:
@@ -237,7 +237,7 @@ class TestForwarded:
         return Told(True, None, nodes)
 
     def test_without_redirect(self) -> None:
-        seen = self.told(Kind.WRITE, redirect("http://leader:4001/"))
+        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"))
         assert seen.answered
         assert seen.nodes.hosts == ["a", "a"]
         assert [REDIRECT in sent.request.target for sent in seen.nodes.sent] == [True, False]
@@ -247,29 +247,29 @@ class TestForwarded:
     )
     def test_texts_prove_nothing(self, failure: Failure) -> None:
         for answer in FAILURES[failure]:
-            seen = self.told(Kind.WRITE, redirect("http://leader:4001/"), answer)
+            seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), answer)
             assert type(seen.error) is OutcomeUnknownError
             assert len(seen.nodes.sent) == 2
 
     def test_but_for_one(self) -> None:
         [answer] = FAILURES[Failure.TRANSFER]
-        assert self.told(Kind.WRITE, redirect("http://leader:4001/"), answer).answered
+        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), answer).answered
 
     def test_statuses_do(self) -> None:
-        assert self.told(Kind.WRITE, redirect("http://leader:4001/"), no_leader()).answered
+        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()).answered
 
     def test_sqlites_word_is_its_word(self) -> None:
         answer = failed_request("FOREIGN KEY constraint failed")
-        seen = self.told(Kind.WRITE, redirect("http://leader:4001/"), answer)
+        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), answer)
         assert type(seen.error).__name__ == "IntegrityError"
 
     @pytest.mark.parametrize("failure", [Failure.STARTING, Failure.DISTURBED])
     def test_reads_are_asked_again(self, failure: Failure) -> None:
         for answer in FAILURES[failure]:
-            assert self.told(Kind.READ, redirect("http://leader:4001/"), answer).answered
+            assert self.told(RequestKind.READ, redirect("http://leader:4001/"), answer).answered
 
 
-@pytest.mark.parametrize("kind", [Kind.READ, Kind.WRITE])
+@pytest.mark.parametrize("kind", [RequestKind.READ, RequestKind.WRITE])
 @pytest.mark.parametrize(
     "answer",
     [
@@ -279,9 +279,9 @@ class TestForwarded:
     ],
     ids=["no JSON", "SQLite's word", "long"],
 )
-def test_answers_that_only_their_reader_understands(kind: Kind, answer: Answering) -> None:
+def test_answers_that_only_their_reader_understands(kind: RequestKind, answer: Answering) -> None:
     error = told(kind, answer).error
     assert error is not None
-    unknown = kind is Kind.WRITE and "FOREIGN" not in str(error)
+    unknown = kind is RequestKind.WRITE and "FOREIGN" not in str(error)
     assert isinstance(error, OutcomeUnknownError) is unknown
     assert [attempt.node for attempt in error.attempts] == ["http://a:4001"]

@@ -17,11 +17,11 @@ from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.send import REDIRECT, _Failover, send_request
 from pyrqlite._transport.io import (
     AnswerLost,
-    Kind,
     NodeSkipped,
     NodeUnresponsive,
     NotSent,
     Request,
+    RequestKind,
     SendAll,
     SendResult,
     Sleep,
@@ -326,10 +326,14 @@ class TestNoResponse:
     def test_threads_share_a_look(self) -> None:
         known = made()
         world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
-        watching = is_worth_waiting(known, known.nodes.seeds[0], Kind.READ, led=True, sent_at=0.0)
+        watching = is_worth_waiting(
+            known, known.nodes.seeds[0], RequestKind.READ, led=True, sent_at=0.0
+        )
         look = next(watching)
         assert isinstance(look, SendAll)
-        also = is_worth_waiting(known, known.nodes.seeds[0], Kind.READ, led=True, sent_at=0.0)
+        also = is_worth_waiting(
+            known, known.nodes.seeds[0], RequestKind.READ, led=True, sent_at=0.0
+        )
         assert isinstance(next(also), Sleep)
         with pytest.raises(StopIteration) as first:
             watching.send(world.together(look))
@@ -398,7 +402,7 @@ class TestReads:
 
         def die(node: Node, request: Request) -> Reply:
             del world.told["a"]
-            raise NotSent("refused") if request.kind is Kind.WRITE else AnswerLost("reset")
+            raise NotSent("refused") if request.kind is RequestKind.WRITE else AnswerLost("reset")
 
         def elect(step: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:

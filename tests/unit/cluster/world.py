@@ -15,9 +15,9 @@ from pyrqlite._cluster.discovery import (
 from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._transport.io import (
     Flow,
-    Kind,
     NotSent,
     Request,
+    RequestKind,
     Response,
     SendAll,
     SendResult,
@@ -25,9 +25,9 @@ from pyrqlite._transport.io import (
 from pyrqlite.node import Node
 from tests.unit.nodes import Answering, Nodes, attempts, cluster, results
 
-WRITE = Request("POST", f"/db/execute?{REDIRECT}", b"[]", Kind.WRITE, 3.0)
-READ = Request("POST", f"/db/query?{REDIRECT}", b"[]", Kind.READ, 3.0)
-LOCAL = Request("POST", "/db/query?level=none", b"[]", Kind.ANY_NODE, 3.0)
+WRITE = Request("POST", f"/db/execute?{REDIRECT}", b"[]", RequestKind.WRITE, 3.0)
+READ = Request("POST", f"/db/query?{REDIRECT}", b"[]", RequestKind.READ, 3.0)
+LOCAL = Request("POST", "/db/query?level=none", b"[]", RequestKind.ANY_NODE, 3.0)
 OK = results({"rows_affected": 1})
 
 

@@ -19,7 +19,7 @@ from pyrqlite._determinism.calls import calls_in
 from pyrqlite._determinism.freeze import ConnectionValues, Context, Frozen, freeze, freeze_rows
 from pyrqlite._sql.functions import Meaning, meaning_of
 from pyrqlite._sql.statement import parse
-from pyrqlite._sql.tokens import Kind, significant, tokenize
+from pyrqlite._sql.tokens import TokenKind, significant, tokenize
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 from tests.properties import examples
@@ -298,7 +298,7 @@ def _kept(sql: str) -> list[str]:
         if token.text.isspace() is False
         and token.text not in ("(", ")", "+", "COLLATE", "nocase", "?")
         and meaning_of(token.name) is Meaning.OTHER
-        and token.kind is not Kind.BLOB
+        and token.kind is not TokenKind.BLOB
         and not token.name.upper().startswith("CURRENT_")
     ]
 
@@ -443,7 +443,7 @@ def test_texts_and_values(
         assert result.text == text
     assert list(result.values) == bound
     apsw.ext.query_info(DATABASE, "SELECT 1")
-    assert all(token.kind is not Kind.ILLEGAL for token in significant(result.text))
+    assert all(token.kind is not TokenKind.ILLEGAL for token in significant(result.text))
 
 
 # Random numbers.

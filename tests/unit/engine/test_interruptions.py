@@ -14,9 +14,9 @@ from pyrqlite._runner import run
 from pyrqlite._transport.io import (
     Flow,
     Interrupted,
-    Kind,
     NotSent,
     Request,
+    RequestKind,
     Response,
     Send,
     Sleep,
@@ -25,7 +25,7 @@ from pyrqlite._transport.io import (
 from pyrqlite.node import Node
 from tests.unit.nodes import Reply, attempts, results
 
-SEND = Send(Node("http", "a", 1), Request("POST", "/", b"", Kind.WRITE, None))
+SEND = Send(Node("http", "a", 1), Request("POST", "/", b"", RequestKind.WRITE, None))
 
 
 def flow(step: Send | Sleep, noted: list[bool]) -> Flow[None]:

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.tokens import (
-    Kind,
     Token,
+    TokenKind,
     quote_name,
     quote_text,
     significant,
@@ -50,7 +50,7 @@ def test_joined_tokens_are_the_text(sql: str) -> None:
     tokens = tokenize(sql)
     assert "".join(token.text for token in tokens) == sql
     assert all(token.text == sql[token.start : token.end] for token in tokens)
-    assert significant(sql) == [token for token in tokens if token.kind is not Kind.SPACE]
+    assert significant(sql) == [token for token in tokens if token.kind is not TokenKind.SPACE]
 
 
 def _split(sql: str, tokens: Sequence[Token]) -> list[str] | None:
@@ -94,7 +94,7 @@ def test_tokens_end_where_they_end_in_sqlite(sql: str) -> None:
     found = module_arguments(sql)
     # An open comment or quote at the end would swallow the parenthesis behind the arguments.
     assume(found != "incomplete input")
-    if any(token.kind is Kind.ILLEGAL for token in tokens):
+    if any(token.kind is TokenKind.ILLEGAL for token in tokens):
         assert isinstance(found, str)
         assert "unrecognized token" in found
     else:
@@ -104,27 +104,27 @@ def test_tokens_end_where_they_end_in_sqlite(sql: str) -> None:
 @pytest.mark.parametrize(
     ("sql", "kinds"),
     [
-        ("SELECT a", [Kind.WORD, Kind.WORD]),
-        ("'a''b'", [Kind.STRING]),
-        ('"a""b"', [Kind.QUOTED]),
-        ("[a]", [Kind.QUOTED]),
-        ("x'00'", [Kind.BLOB]),
-        ("x'0'", [Kind.ILLEGAL, Kind.STRING]),
-        ("1.5e-3", [Kind.NUMBER]),
-        ("0x1F", [Kind.NUMBER]),
-        ("1_000", [Kind.NUMBER]),
-        ("12ab", [Kind.ILLEGAL]),
-        ("?1", [Kind.PARAMETER]),
-        (":a", [Kind.PARAMETER]),
-        ("@a", [Kind.PARAMETER]),
-        ("$a::b(c)", [Kind.PARAMETER]),
-        ("a->>'$.b'", [Kind.WORD, Kind.OPERATOR, Kind.STRING]),
+        ("SELECT a", [TokenKind.WORD, TokenKind.WORD]),
+        ("'a''b'", [TokenKind.STRING]),
+        ('"a""b"', [TokenKind.QUOTED]),
+        ("[a]", [TokenKind.QUOTED]),
+        ("x'00'", [TokenKind.BLOB]),
+        ("x'0'", [TokenKind.ILLEGAL, TokenKind.STRING]),
+        ("1.5e-3", [TokenKind.NUMBER]),
+        ("0x1F", [TokenKind.NUMBER]),
+        ("1_000", [TokenKind.NUMBER]),
+        ("12ab", [TokenKind.ILLEGAL]),
+        ("?1", [TokenKind.PARAMETER]),
+        (":a", [TokenKind.PARAMETER]),
+        ("@a", [TokenKind.PARAMETER]),
+        ("$a::b(c)", [TokenKind.PARAMETER]),
+        ("a->>'$.b'", [TokenKind.WORD, TokenKind.OPERATOR, TokenKind.STRING]),
         ("-- c\n/* d */", []),
         ("/* open", []),
-        ("'open", [Kind.ILLEGAL, Kind.WORD]),
+        ("'open", [TokenKind.ILLEGAL, TokenKind.WORD]),
     ],
 )
-def test_kinds(sql: str, kinds: list[Kind]) -> None:
+def test_kinds(sql: str, kinds: list[TokenKind]) -> None:
     assert [token.kind for token in significant(sql)] == kinds
 
 

@@ -13,11 +13,11 @@ from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import MAX_CONNECTIONS, AsyncioTransport, ConnectionLimit
 from pyrqlite._transport.io import (
     DeadlineExceeded,
-    Kind,
     NodeSkipped,
     NodeUnresponsive,
     NotSent,
     Request,
+    RequestKind,
 )
 from pyrqlite.node import Node
 from tests.unit.transport.socket_server import SocketServer, no_response
@@ -125,7 +125,7 @@ def test_a_node_that_was_given_up_is_waited_for_no_longer() -> None:
             await given_up.wait()
             return False
 
-        request = Request("POST", "/", b"[]", Kind.WRITE, None, watch=watch)
+        request = Request("POST", "/", b"[]", RequestKind.WRITE, None, watch=watch)
         count = MAX_CONNECTIONS + 20
         sends = [asyncio.ensure_future(transport.send(silent, request)) for _ in range(count)]
         while len(server.received) < MAX_CONNECTIONS:

@@ -13,7 +13,7 @@ import pytest
 
 from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.io import AnswerLost, Kind, NotSent, Request, Response
+from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
@@ -25,7 +25,7 @@ SECONDS = 10.0
 
 
 def post(body: bytes = b"[]", **options: Any) -> Request:
-    return Request("POST", "/db/x", body, Kind.WRITE, timeout=SECONDS, **options)
+    return Request("POST", "/db/x", body, RequestKind.WRITE, timeout=SECONDS, **options)
 
 
 def node(server: SocketServer) -> Node:
@@ -225,7 +225,7 @@ def test_cancelled_download(certificates: Certificates, tls: bool) -> None:
     async def main() -> None:
         transport = AsyncioTransport(TransportOptions({}, SECONDS, ca_cert=str(certificates.ca)))
         download = Nowhere()
-        request = Request("GET", "/db/backup", None, Kind.ADMIN, None, download=download)
+        request = Request("GET", "/db/backup", None, RequestKind.ADMIN, None, download=download)
         to = Node("https" if tls else "http", "127.0.0.1", server.port)
         sending = asyncio.ensure_future(transport.send(to, request))
         assert await asyncio.to_thread(download.begun.wait, SECONDS)

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import AnswerLost, Kind, NotSent, Request, Response
+from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import MakeTransport
@@ -50,7 +50,7 @@ def fill(stack: ExitStack, listener: socket.socket) -> None:
 def post(
     transport: Transport, server: SocketServer, body: bytes = b"[]", timeout: float | None = 5.0
 ) -> Response:
-    request = Request("POST", "/db/x?a=b&c", body, Kind.WRITE, timeout=timeout)
+    request = Request("POST", "/db/x?a=b&c", body, RequestKind.WRITE, timeout=timeout)
     return transport.send(node(server), request)
 
 
@@ -76,7 +76,7 @@ class TestRequests:
         with SocketServer(*[[answer()] * 3] * 3) as server:
             transport = make()
             post(transport, server)
-            transport.send(node(server), Request(method, "/x", body, Kind.ADMIN, 5.0))
+            transport.send(node(server), Request(method, "/x", body, RequestKind.ADMIN, 5.0))
             post(transport, server)
         assert [received.line.split()[0] for received in server.received] == [
             "POST",
@@ -179,7 +179,9 @@ class TestAnswers:
 
             thread = threading.Thread(target=refuse)
             thread.start()
-            response = make().send(hasty, Request("POST", "/", b"x" * (1 << 25), Kind.WRITE, 5.0))
+            response = make().send(
+                hasty, Request("POST", "/", b"x" * (1 << 25), RequestKind.WRITE, 5.0)
+            )
             thread.join()
         assert (response.status, response.body) == (401, b"no")
 
@@ -304,7 +306,7 @@ class TestLostAnswers:
         with socket.create_server(("127.0.0.1", 0)) as listener:
             silent = Node("http", "127.0.0.1", listener.getsockname()[1])
             with pytest.raises(AnswerLost):
-                make().send(silent, Request("POST", "/", body, Kind.WRITE, 0.3))
+                make().send(silent, Request("POST", "/", body, RequestKind.WRITE, 0.3))
 
     def test_silence_in_an_answer(self, make: MakeTransport) -> None:
         half = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
@@ -351,7 +353,9 @@ class TestNotSent:
         with socket.create_server(("127.0.0.1", 0)) as listener:
             port = listener.getsockname()[1]
         with pytest.raises(NotSent) as caught:
-            make().send(Node("http", "127.0.0.1", port), Request("POST", "/", b"", Kind.WRITE, 5.0))
+            make().send(
+                Node("http", "127.0.0.1", port), Request("POST", "/", b"", RequestKind.WRITE, 5.0)
+            )
         assert not caught.value.sent
         assert "refused" in str(caught.value)
         assert str(port) not in str(caught.value), "the cluster's error names the node"
@@ -359,7 +363,7 @@ class TestNotSent:
     @pytest.mark.parametrize("host", ["no-such-name.invalid", "a" * 70 + ".invalid", "-.invalid"])
     def test_no_such_name(self, make: MakeTransport, host: str) -> None:
         with pytest.raises(NotSent):
-            make().send(Node("http", host, 4001), Request("POST", "/", b"", Kind.WRITE, 5.0))
+            make().send(Node("http", host, 4001), Request("POST", "/", b"", RequestKind.WRITE, 5.0))
 
     def test_reason_of_a_missing_name(self, make: MakeTransport) -> None:
         with pytest.raises(socket.gaierror) as said:
@@ -367,7 +371,7 @@ class TestNotSent:
         with pytest.raises(NotSent) as caught:
             make().send(
                 Node("http", "no-such-name.invalid", 4001),
-                Request("POST", "/", b"", Kind.WRITE, 5.0),
+                Request("POST", "/", b"", RequestKind.WRITE, 5.0),
             )
         assert str(caught.value) == said.value.strerror
 
@@ -389,7 +393,7 @@ class TestNotSent:
             fill(stack, listener)
             transport = make(connect_timeout=0.2)
             monkeypatch.setattr(socket, "getaddrinfo", found)
-            request = Request("POST", "/", b"", Kind.WRITE, 5.0)
+            request = Request("POST", "/", b"", RequestKind.WRITE, 5.0)
             assert transport.send(Node("http", "two.example", server.port), request).body == (
                 b"found"
             )
@@ -406,7 +410,7 @@ class TestNotSent:
             with pytest.raises(NotSent, match=r"^no connection within 0\.\d+ s$"):
                 make(connect_timeout=seconds).send(
                     Node("http", "127.0.0.1", port),
-                    Request("POST", "/", b"", Kind.WRITE, 0.2, until=until),
+                    Request("POST", "/", b"", RequestKind.WRITE, 0.2, until=until),
                 )
         assert time.monotonic() - began < 30.0
 

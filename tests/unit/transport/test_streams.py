@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import AnswerLost, Kind, LocalFailure, NotSent, Request, Response
+from pyrqlite._transport.io import AnswerLost, LocalFailure, NotSent, Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import Act, Received, SocketServer, answer, raw, reset
@@ -65,13 +65,13 @@ def node(server: SocketServer, scheme: str = "http") -> Node:
 
 def load(transport: Transport, server: SocketServer, source: Source) -> Response:
     return transport.send(
-        node(server), Request("POST", "/db/load", None, Kind.WRITE, 5.0, upload=source)
+        node(server), Request("POST", "/db/load", None, RequestKind.WRITE, 5.0, upload=source)
     )
 
 
 def fetch(transport: Transport, server: SocketServer, sink: Sink) -> Response:
     return transport.send(
-        node(server), Request("GET", "/db/backup", None, Kind.ADMIN, 5.0, download=sink)
+        node(server), Request("GET", "/db/backup", None, RequestKind.ADMIN, 5.0, download=sink)
     )
 
 
@@ -95,7 +95,7 @@ class TestUploads:
             transport = make()
             for _ in range(2):
                 assert load(transport, server, Source(data)).body == b"{}"
-            transport.send(node(server), Request("POST", "/x", b"[]", Kind.WRITE, 5.0))
+            transport.send(node(server), Request("POST", "/x", b"[]", RequestKind.WRITE, 5.0))
         assert server.bodies == [data, data, b"[]"]
         for received in server.received[:2]:
             assert received.header("Content-Length") == str(SIZE)
@@ -166,7 +166,7 @@ class TestDownloads:
             transport = make()
             response = fetch(transport, server, sink)
             assert transport.send(
-                node(server), Request("GET", "/x", None, Kind.ADMIN, 5.0)
+                node(server), Request("GET", "/x", None, RequestKind.ADMIN, 5.0)
             ).body == (b"next")
             assert server.opened == 1
         assert (response.status, response.body) == (200, b"")
@@ -239,8 +239,10 @@ def test_over_tls(make: MakeTransport, certificates: Certificates) -> None:
     with SocketServer([act, act], [act], tls=certificates.server) as server:
         transport = make(ca_cert=str(certificates.ca))
         to = node(server, "https")
-        transport.send(to, Request("POST", "/db/load", None, Kind.WRITE, 5.0, upload=Source(data)))
-        transport.send(to, Request("GET", "/x", None, Kind.ADMIN, 5.0, download=sink))
+        transport.send(
+            to, Request("POST", "/db/load", None, RequestKind.WRITE, 5.0, upload=Source(data))
+        )
+        transport.send(to, Request("GET", "/x", None, RequestKind.ADMIN, 5.0, download=sink))
         transport.close()
     assert server.bodies[0] == data
     assert bytes(sink.taken) == data

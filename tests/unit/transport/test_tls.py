@@ -7,7 +7,14 @@ import ssl
 import pytest
 
 from pyrqlite._transport import Transport, TransportOptions
-from pyrqlite._transport.io import AnswerLost, Kind, NotSent, Request, Response, TransportError
+from pyrqlite._transport.io import (
+    AnswerLost,
+    NotSent,
+    Request,
+    RequestKind,
+    Response,
+    TransportError,
+)
 from pyrqlite._transport.threads import Urllib3Transport
 from pyrqlite.errors import Error
 from pyrqlite.node import Node
@@ -24,7 +31,7 @@ from tests.unit.transport.socket_server import (
 
 
 def post(transport: Transport, server: SocketServer) -> Response:
-    request = Request("POST", "/db/x", b"[]", Kind.WRITE, timeout=5.0)
+    request = Request("POST", "/db/x", b"[]", RequestKind.WRITE, timeout=5.0)
     return transport.send(Node("https", "127.0.0.1", server.port), request)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import _transport
-from pyrqlite._transport.io import AnswerLost, Kind, NodeUnresponsive, Request, Response
+from pyrqlite._transport.io import AnswerLost, NodeUnresponsive, Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import MakeTransport
 from tests.unit.transport.socket_server import (
@@ -72,7 +72,9 @@ def pause(server: SocketServer, connection: socket.socket, received: Received) -
 def ask(make: MakeTransport, watch: Watch, *acts: Act, timeout: float | None = None) -> Response:
     with SocketServer(acts) as server:
         node = Node("http", "127.0.0.1", server.port)
-        request = Request("POST", "/x", b"[]", Kind.ADMIN, timeout, watch=watch.for_transport)
+        request = Request(
+            "POST", "/x", b"[]", RequestKind.ADMIN, timeout, watch=watch.for_transport
+        )
         return make().send(node, request)
 
 
@@ -94,7 +96,15 @@ def test_a_download_is_watched_too(make: MakeTransport, name: str) -> None:
     with SocketServer([no_response]) as server, pytest.raises(NodeUnresponsive):
         make().send(
             Node("http", "127.0.0.1", server.port),
-            Request("GET", "/", None, Kind.ADMIN, None, download=Sink(), watch=watch.for_transport),
+            Request(
+                "GET",
+                "/",
+                None,
+                RequestKind.ADMIN,
+                None,
+                download=Sink(),
+                watch=watch.for_transport,
+            ),
         )
     assert watch.calls == 1
 
@@ -148,7 +158,7 @@ def test_half_a_request_may_take_longer_than_a_look(make: MakeTransport, name: s
         thread = threading.Thread(target=serve)
         thread.start()
         node = Node("http", "127.0.0.1", listener.getsockname()[1])
-        request = Request("POST", "/x", body, Kind.ADMIN, SECONDS, watch=watch.for_transport)
+        request = Request("POST", "/x", body, RequestKind.ADMIN, SECONDS, watch=watch.for_transport)
         assert make().send(node, request).body == b"late"
         thread.join(SECONDS)
 

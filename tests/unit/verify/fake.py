@@ -16,7 +16,7 @@ import apsw.ext
 
 from pyrqlite._runner import run
 from pyrqlite._transport.io import NotSent, Request, Response
-from pyrqlite._verify.report import Row
+from pyrqlite._verify.report import ComparedRow
 from pyrqlite.admin import Report, verify
 from pyrqlite.node import Node
 
@@ -198,6 +198,6 @@ def found(report: Report, table: str) -> dict[str, str]:
     }
 
 
-def _how(row: Row, node: str) -> str:
+def _how(row: ComparedRow, node: str) -> str:
     kind = row.kind(node)
     return f"changed {'+'.join(row.changes(node))}" if kind == "changed" else kind
