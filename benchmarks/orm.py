@@ -69,10 +69,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.orm", description=__doc__)
     parser.add_argument("--rounds", type=int, default=40)
     parser.add_argument("--embedded", action="store_true", help="ask the embedded server")
+    parser.add_argument("--nodes", type=int, default=3, help="how many rqlited nodes (default 3)")
     options = parser.parse_args()
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="benchmarks-")))
-        server = stack.enter_context(best_server(directory / "server", options.embedded))
+        server = stack.enter_context(
+            best_server(directory / "server", options.embedded, options.nodes)
+        )
         url = server.url.replace("http://", "rqlite+pyrqlite://") + "/"
         workers = {name: Worker(subject, url) for name, subject in SUBJECTS.items()}
         for worker in workers.values():

@@ -40,18 +40,21 @@ def execute(
 ) -> Flow[Outcome]:
     """Run one statement."""
     work = session.work
-    has_state = work.log is not None or work.is_always_open or session.state.settings
+    in_transaction = work.log is not None or work.is_always_open
     statement = parse(sql)
-    if statement.is_stateless and not (has_state or options.queue):
-        query = statement.bind(statement.placeholders.arrange(parameters))
-        return read(session, query, options)
-    return _execute_with_state(session, statement, parameters, options)
+    if not statement.is_stateless or session.state.settings or options.queue:
+        return _execute_with_state(session, statement, parameters, options)
+    log = work.open_log() if in_transaction else None
+    if log is not None:
+        return execute_in(session, log, statement, parameters, options)
+    query = statement.bind(statement.placeholders.arrange(parameters))
+    return read(session, query, options)
 
 
 def _execute_with_state(
     session: Session, statement: Statement, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
-    """Run a statement that may depend on the transaction, the settings or the counts of its connection."""
+    """Run a statement that may use or change the state of its connection: settings, counts, locks."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         return (yield from control(session, statement))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from pyrqlite._determinism.calls import calls_in
 from pyrqlite._determinism.defaults import query_with_random_default
@@ -19,7 +20,7 @@ from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction_write import write_in
 from pyrqlite._protocol.columns import HEX
-from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.messages import Result, item
 from pyrqlite._protocol.packed_read import columns_query, unpack_columns
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.parameters import Parameters
@@ -148,7 +149,7 @@ def _ignores_schema(statement: Statement) -> bool:
 
 
 def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
-    query = Query(prepared.original, prepared.statement, list(prepared.values))
+    query = Query(prepared.original, prepared.statement, prepared.values)
     is_observed = log.isolation is Isolation.SERIALIZABLE or prepared.original.locks
     find_names = partial(names_of, prepared.completed, prepared.given)
     names = find_names(prepared.schema)
@@ -180,20 +181,19 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
             log.observe_error(observation, error)
         raise
     if is_observed:
-        is_random = calls_in(query.statement).is_random
-        width = len(outcome.columns or ())
+        again = _repetition(query.statement, len(outcome.columns or ()))
         observation = Observation(
             query.original.text,
             find_names,
             names,
-            [row for result in snapshot.results[1:] for row in result.values],
+            snapshot.results[1].values if keys else (),
             session.database.clock.read(snapshot.results[0]),
             outcome.rows,
-            [*keys, _query_again(query, width)],
-            partial(_rows_again, width),
+            [*keys, item(again.text, query.values)],
+            again.read,
             log.items if is_changed else None,
-            is_ordered=_has_order(query.statement) and not is_random,
-            is_random=is_random,
+            is_ordered=again.is_ordered,
+            is_random=again.is_random,
             times=snapshot.times,
         )
         log.observe(observation)
@@ -233,19 +233,23 @@ def _check_version(session: Session, clock: Result) -> None:
         cache.expire()
 
 
-def _query_again(query: Query, width: int) -> Item:
-    """Return the statement that reads the same rows again, whatever they contain."""
-    text = columns_query(query.statement, (HEX,) * width)
-    return item(text, query.values)
+class _Repetition(NamedTuple):
+    """The query that returns the same rows again, whatever they contain, and how to read and compare them."""
 
-
-def _rows_again(width: int, results: Sequence[Result]) -> ObservedRows:
-    return unpack_columns(results[-1].check().values[0], [("", "")] * width)
+    text: str
+    read: Callable[[Sequence[Result]], ObservedRows]
+    is_ordered: bool
+    is_random: bool
 
 
 @cached
-def _has_order(statement: Statement) -> bool:
-    return statement.find("ORDER") is not None
+def _repetition(statement: Statement, width: int) -> _Repetition:
+    def unpack(results: Sequence[Result]) -> ObservedRows:
+        return unpack_columns(results[-1].check().values[0], [("", "")] * width)
+
+    is_random = calls_in(statement).is_random
+    is_ordered = statement.find("ORDER") is not None and not is_random
+    return _Repetition(columns_query(statement, (HEX,) * width), unpack, is_ordered, is_random)
 
 
 def _read_plain(
