@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from . import backups
 from . import status as state
 from .body import Statement
-from .exchange import JSON, TEXT, Request, Response, error
+from .exchange import JSON, TEXT, Outcome, Request, Response, error
 from .execution import Call, run_executes
 from .results import encode_response, finish
 from .statements import NOT_UTF8, Answer, submit
@@ -127,7 +127,7 @@ def backup(service: Service, request: Request) -> Response:
     return Response(200, kind, pieces=backups.compress(data) if "compress" in params else data)
 
 
-def load(service: Service, request: Request) -> Response:
+def load(service: Service, request: Request) -> Outcome:
     """POST /db/load: a whole database, or SQL text."""
     if backups.looks_like_sqlite(request.peek(backups.HEADER_SIZE)):
         return _replace(service, request, _loaded(service, request))

@@ -11,8 +11,6 @@ from .results import Pieces
 
 JSON = "application/json; charset=utf-8"
 TEXT = "text/plain; charset=utf-8"
-
-
 _PIECE = 1 << 16
 
 
@@ -68,6 +66,14 @@ class Response:
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
     pieces: Pieces | None = None
+
+
+Outcome = Response | Callable[[], Response]  # a function waits for a write that is submitted
+
+
+def complete(outcome: Outcome) -> Response:
+    """Return the response, after waiting for it if necessary."""
+    return outcome() if callable(outcome) else outcome
 
 
 def error(status: int, message: str) -> Response:

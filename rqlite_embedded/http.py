@@ -1,7 +1,6 @@
-"""The API over sockets: each connection has a thread that reads, works and answers.
+"""The API over sockets: each connection is a task that reads, works and answers.
 
-A statement runs in the thread of its client, so that nobody waits while SQLite computes for
-another. What is refused is refused before the body of the request is kept.
+What is refused is refused before the body of the request is kept.
 """
 
 from __future__ import annotations
@@ -11,18 +10,20 @@ import select
 import socket
 import threading
 from collections import deque
+from collections.abc import Generator
 from contextlib import closing, suppress
 from http import HTTPStatus
 from math import inf
 from tempfile import TemporaryFile
-from time import gmtime, monotonic, sleep, strftime
+from time import gmtime, monotonic, sleep, strftime, time
 from typing import TYPE_CHECKING
 
 import httptools
 
-from .exchange import Request, Response, error
+from .exchange import Request, Response, complete, error
 from .results import Pieces
 from .service import Service
+from .workers import Task, Workers
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -56,7 +57,7 @@ class HttpServer:
         self.large = threading.BoundedSemaphore(2)
         self._connections: set[Connection] = set()
         self._common = "".join(f"{name}: {value}\r\n" for name, value in service.headers.items())
-        self._second = gmtime(0)
+        self._second = 0
         self._headers = ""
 
     def start(self, host: str, port: int, tls: SSLContext | None = None) -> int:
@@ -64,6 +65,7 @@ class HttpServer:
         self._listener = _listen(host, port)
         self._listener.settimeout(1.0)
         self._tls = tls
+        self._workers = Workers()
         threading.Thread(target=self._accept, name="rqlite-accept", daemon=True).start()
         number: int = self._listener.getsockname()[1]
         return number
@@ -78,10 +80,8 @@ class HttpServer:
             self._listener.settimeout(0.001)
             while True:
                 self._open(self._listener.accept()[0])
-        try:
+        with suppress(OSError):  # not all systems shut down a listening socket
             self._listener.shutdown(socket.SHUT_RDWR)
-        except OSError:
-            logger.debug("this system does not shut down a listening socket")
         self._listener.close()
         for connection in list(self._connections):
             if not connection.busy:
@@ -92,6 +92,7 @@ class HttpServer:
         self._wait()
         for connection in list(self._connections):
             connection.abort()
+        self._workers.close()
 
     def leave_to_parent(self) -> None:
         """Close the sockets in a forked process: the parent's clients must notice when it ends."""
@@ -105,9 +106,9 @@ class HttpServer:
 
     def headers(self) -> str:
         """Return the headers that all responses carry."""
-        now = gmtime()
+        now = int(time())
         if now != self._second:
-            date = strftime("%a, %d %b %Y %H:%M:%S GMT", now)
+            date = strftime("%a, %d %b %Y %H:%M:%S GMT", gmtime(now))
             self._headers = f"{self._common}Date: {date}\r\n"
             self._second = now
         return self._headers
@@ -145,12 +146,7 @@ class HttpServer:
             return
         connection = Connection(self, client, self._tls)
         self._connections.add(connection)
-        try:
-            threading.Thread(target=connection.run, name="rqlite-http", daemon=True).start()
-        except RuntimeError as exc:  # the system allows no more threads
-            logger.warning("cannot serve a connection: %s", exc)
-            self.forget(connection)
-            client.close()
+        self._workers.add(client, connection.run())
 
     def _make_room(self) -> bool:
         """Close the connection that has waited longest: silent clients lock nobody out.
@@ -168,11 +164,11 @@ class HttpServer:
 class Message:
     """A request on its way in, and what is to be done with it: work, or a refusal."""
 
-    def __init__(self, outcome: Response | None = None) -> None:
+    def __init__(self) -> None:
         self.method = ""
         self.target = b""
         self.headers: dict[str, str] = {}
-        self.outcome: Request | Response | None = outcome  # None until the head is complete
+        self.outcome: Request | Response | None = None  # None until the head is complete
         self.body = bytearray()
         self.size = 0
         self.head_size = 0  # or, after a part of the body, the size of the trailers
@@ -199,11 +195,9 @@ class Connection:
     # What other threads call
 
     def abort(self, side: int = socket.SHUT_RDWR) -> None:
-        """Close now: what waits for the client in this connection's thread returns."""
-        try:
+        """Close now: the task stops waiting for the client."""
+        with suppress(OSError):  # the client was faster
             socket.socket.shutdown(self._socket, side)
-        except OSError:
-            logger.debug("the client was faster")
 
     def is_gone(self) -> bool:
         """Return whether the client has closed, or the server wants to."""
@@ -220,9 +214,9 @@ class Connection:
         """Close the socket in a forked process."""
         socket.socket.close(self._socket)
 
-    # The thread of this connection
+    # The task of this connection
 
-    def run(self) -> None:
+    def run(self) -> Task:
         """Serve until one side closes."""
         try:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -232,13 +226,13 @@ class Connection:
                 )
                 self._socket.do_handshake()
                 self.deadline = inf
-            while message := self._receive():
-                # A client that does not read its refusals must not keep its place.
-                self.busy = isinstance(message.outcome, Request)
-                if not self._answer(message):
-                    self._linger()
-                    return
-                self.since, self.busy = monotonic(), False
+            while self._receive():
+                while self._complete:
+                    if not (yield from self._serve(self._complete.popleft())):
+                        yield from self._linger()
+                        return
+                if not self._server.stopping:
+                    yield self._socket
         except OSError as exc:
             logger.debug("connection lost: %s", exc)
         except Exception:
@@ -250,19 +244,16 @@ class Connection:
             self._socket.close()
             self.ended.set()
 
-    def _receive(self) -> Message | None:
-        """Return the next request, None if the client has closed."""
-        while not self._complete:
-            data = b"" if self._server.stopping else self._socket.recv(_PIECE)
-            if not data:
-                if self._server.stopping:
-                    self._answer(Message(error(503, "leader not found")))
-                return None
+    def _receive(self) -> bool:
+        """Parse what has arrived; return whether the connection stays open."""
+        # A piece is larger than a record of TLS, so no input stays where a poll does not see it.
+        data = b"" if self._server.stopping else self._socket.recv(_PIECE)
+        if data:
             self._feed(data)
-            patience = min(self.deadline, monotonic() + _PATIENCE)
-            self.deadline = patience + len(data) / _SLOWEST
-        self.deadline = inf
-        return self._complete.popleft()
+            self.deadline = min(self.deadline, monotonic() + _PATIENCE) + len(data) / _SLOWEST
+        elif self._server.stopping:
+            self._answer(Message(), error(503, "leader not found"))
+        return bool(data)
 
     def _feed(self, data: bytes) -> None:
         try:
@@ -373,13 +364,23 @@ class Connection:
 
     # Answers
 
-    def _answer(self, message: Message) -> bool:
+    def _serve(self, message: Message) -> Generator[None, None, bool]:
         """Serve one request; return whether another one may follow."""
         outcome = message.outcome
         assert outcome is not None
-        response = self._work(outcome, message) if isinstance(outcome, Request) else outcome
-        if self._server.interrupting and response is not outcome:
-            return False  # the client must not take an interruption for an error of its statement
+        if isinstance(outcome, Request):
+            # Only now: a client that does not read its refusals must not keep its place.
+            self.busy, self.deadline = True, inf
+            yield None  # each step is faster if it is done for all clients in a row
+            outcome = yield from self._work(outcome, message)
+            if self._server.interrupting:
+                return False  # the client must not take this for an error of its statement
+            yield None
+        keep_alive = self._answer(message, outcome)
+        self.since, self.busy = monotonic(), False
+        return keep_alive
+
+    def _answer(self, message: Message, response: Response) -> bool:
         keep_alive = message.keep_alive and not self._server.stopping
         version = "1.0" if message.old else "1.1"
         lines = [
@@ -400,18 +401,21 @@ class Connection:
         self._send(head if message.method == "HEAD" else head + response.body)
         return keep_alive
 
-    def _work(self, request: Request, message: Message) -> Response:
+    def _work(self, request: Request, message: Message) -> Generator[None, None, Response]:
         request.body = bytes(message.body)
         service = self._server.service
         try:
             if request.upload is None:
-                return service.respond(request)
+                outcome = service.respond(request)
+                if callable(outcome):
+                    yield None  # the writes of other clients join this one, and share its commit
+                return complete(outcome)
             request.upload.seek(0)
             if service.takes_files(request):
-                return service.respond(request)
+                return complete(service.respond(request))
             with self._server.large:
                 request.body += request.upload.read()
-                return service.respond(request)
+                return complete(service.respond(request))
         except Exception:
             logger.exception("request failed")
             return error(500, "internal server error")
@@ -434,12 +438,14 @@ class Connection:
         self._socket.sendall(data)
         self.deadline = inf
 
-    def _linger(self) -> None:
+    def _linger(self) -> Task:
         """Let the client read the answer: unread input would reset the connection."""
         self.busy, self.deadline = False, monotonic() + _LINGER
         socket.socket.shutdown(self._socket, socket.SHUT_WR)
-        while not self._server.stopping and socket.socket.recv(self._socket, _PIECE):
-            pass
+        while not self._server.stopping:
+            yield self._socket
+            if not socket.socket.recv(self._socket, _PIECE):
+                return
 
 
 def _listen(host: str, port: int) -> socket.socket:

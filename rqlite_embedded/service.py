@@ -14,7 +14,7 @@ from . import admin, statements
 from .auth import Credentials
 from .body import Statement
 from .database import Database
-from .exchange import JSON, Request, Response, error
+from .exchange import JSON, Outcome, Request, Response, complete, error
 from .execution import Call, CallError, run_executes
 from .params import ParameterError, parse_params, unescape
 from .queued import Settings, WriteQueue
@@ -61,11 +61,11 @@ class Service:
         outcome = self.admit(method, target, lowered)
         if isinstance(outcome, Request):
             outcome.body, outcome.upload = body, upload
-            outcome = self.respond(outcome)
-        complete = {**self.headers, **outcome.headers}
+            outcome = complete(self.respond(outcome))
+        sent = {**self.headers, **outcome.headers}
         if outcome.content_type:
-            complete["Content-Type"] = outcome.content_type
-        return outcome.status, complete, outcome.pieces or _in_one(outcome.body)
+            sent["Content-Type"] = outcome.content_type
+        return outcome.status, sent, outcome.pieces or _in_one(outcome.body)
 
     def refuse_site(self, headers: Mapping[str, str]) -> Response | None:
         """Return a refusal if a web page of another site may have sent these headers.
@@ -111,7 +111,7 @@ class Service:
             return Response(405, route.content_type)
         return Request(method, path, params, headers)
 
-    def respond(self, request: Request) -> Response:
+    def respond(self, request: Request) -> Outcome:
         """Do what an admitted request asks for, in the calling thread."""
         route = _find_route(request.path)
         assert route is not None
@@ -154,8 +154,8 @@ class Service:
         except CallError:
             self.counters.add("queued_executions_failed")
             return
-        job = Job(call, run_executes, shareable=False)
-        self.database.writer.run(job, patient=True)
+        job = self.database.writer.submit(Job(call, run_executes, shareable=False))
+        self.database.writer.wait(job, patient=True)
         self.counters.add("queued_executions_failed" if job.error else "queued_executions_ok")
 
 
@@ -172,7 +172,7 @@ def _in_one(body: bytes) -> Pieces:
 class Route:
     """One endpoint. The content type is the one of its refusals, too; no methods means all."""
 
-    handler: Callable[[Service, Request], Response]
+    handler: Callable[[Service, Request], Outcome]
     permissions: tuple[str, ...] = ()
     methods: frozenset[str] | None = frozenset(("GET",))
     content_type: str = ""

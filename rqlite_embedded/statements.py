@@ -6,7 +6,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING
 
 from .body import BodyError, Statement, parse_body
-from .exchange import JSON, Request, Response, error
+from .exchange import JSON, Outcome, Request, Response, error
 from .execution import Call, CallError, Runner, run_executes, run_mixed, run_queries
 from .plans import is_plain
 from .queued import Entry
@@ -30,7 +30,7 @@ _DEFAULT_SHAPE = Shape()
 NOT_UTF8 = "string field contains invalid UTF-8"
 
 
-def execute(service: Service, request: Request) -> Response:
+def execute(service: Service, request: Request) -> Outcome:
     """POST /db/execute: writes, at once or through the queue."""
     if "queue" in request.params:
         service.counters.add("queued_executions")
@@ -58,7 +58,7 @@ def query(service: Service, request: Request) -> Response:
     return _read(service, request, statements, logged=logged)
 
 
-def request(service: Service, request: Request) -> Response:
+def request(service: Service, request: Request) -> Outcome:
     """POST /db/request: reads and writes in one list."""
     service.counters.add("requests")
     try:
@@ -149,23 +149,26 @@ def _read(
 
 def _write(
     service: Service, request: Request, statements: list[Statement], run: Runner
-) -> Response:
+) -> Outcome:
     call = _call(service, request, statements)
     answer = Answer(service, request, call.shape)
     shareable = not call.db_timeout and all(is_plain(s.sql) for s in statements)
     return submit(service, answer, Job(call, run, shareable=shareable))
 
 
-def submit(service: Service, answer: Answer, job: Job) -> Response:
-    """Run a job through the writer, and return its outcome as ``answer`` has it."""
+def submit(service: Service, answer: Answer, job: Job) -> Outcome:
+    """Give a job to the writer; ``answer`` makes its response."""
     try:
         job.call.check()
     except CallError as exc:
         return answer.failed(str(exc))
-    service.database.writer.run(job)
-    if job.error:
-        return answer.failed(job.error)
-    return answer.succeeded(job.results, job.index)
+    service.database.writer.submit(job)
+
+    def wait() -> Response:
+        service.database.writer.wait(job)
+        return answer.failed(job.error) if job.error else answer.succeeded(job.results, job.index)
+
+    return wait
 
 
 def _enqueue(service: Service, request: Request) -> Response:

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from math import inf
+from queue import Empty, SimpleQueue
 from time import monotonic
 from typing import TypeVar
 
@@ -42,12 +43,10 @@ class Job:
         self.results: list[Result] = []
         self.error = ""
         self.index = 0
-        # Set when the job is finished, and when its thread is to work for all.
-        self.wakeup = threading.Event()
+        # Gets an item when the job is finished, and when its thread is to work for all.
+        self.wakeup: SimpleQueue[None] = SimpleQueue()
         self._run = run
-        self._free = (
-            threading.Lock()
-        )  # taken by whoever is first: the writer, or an impatient client
+        self._free = threading.Lock()  # for the first: the writer, or an impatient client
 
     def begin(self) -> bool:
         """Return whether the job is to be run: False if its client has given up."""
@@ -90,13 +89,17 @@ class Writer:
 
     # Ways in
 
-    def run(self, job: Job, *, patient: bool = False) -> None:
+    def submit(self, job: Job) -> Job:
+        """Put a job in the queue, and return it. The caller has to ``wait`` for it."""
+        self._waiting.append(job)
+        return job
+
+    def wait(self, job: Job, *, patient: bool = False) -> None:
         """Run ``job`` in this thread, unless another one takes it along; return when it is done.
 
         Unless ``patient``, a job that cannot begin within its time limit fails: SQLite cannot always be
         interrupted. If its client is gone, it does not begin.
         """
-        self._waiting.append(job)
         end = inf if patient else monotonic() + job.call.time_limit
         is_gone = job.call.is_gone or (lambda: False)
         while not job.finished:
@@ -106,20 +109,22 @@ class Writer:
                         self._run_waiting()
                 finally:
                     self._end_turn()
-            elif job.wakeup.wait(max(0.0, min(1.0, end - monotonic()))):
-                job.wakeup.clear()
-            elif (is_gone() or monotonic() >= end) and job.give_up():
-                with suppress(ValueError):  # another thread may have taken it off
-                    self._waiting.remove(job)
-                job.error = BUSY
-                return
+                continue
+            try:
+                job.wakeup.get(timeout=max(0.01, min(1.0, end - monotonic())))
+            except Empty:
+                if (is_gone() or monotonic() >= end) and job.give_up():
+                    with suppress(ValueError):  # another thread may have taken it off
+                        self._waiting.remove(job)
+                    job.error = BUSY
+                    return
 
     def _end_turn(self) -> None:
         """Leave the connection to the thread that waits first: the others sleep until their jobs are finished."""
         self._session.limit()
         self._turn.release()
         with suppress(IndexError):
-            self._waiting[0].wakeup.set()
+            self._waiting[0].wakeup.put(None)
 
     @property
     def waiting(self) -> int:
@@ -198,7 +203,7 @@ class Writer:
     def _finish(self, job: Job) -> None:
         job.index = self._next_index()
         job.finished = True
-        job.wakeup.set()
+        job.wakeup.put(None)
 
     def _run_alone(self, job: Job) -> None:
         try:

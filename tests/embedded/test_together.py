@@ -43,6 +43,9 @@ class Crowd:
                     wait_until(lambda n=number: self.database.writer.waiting == n)  # type: ignore[misc]
             return [future.result() for future in futures]
 
+    def run(self, job: Job) -> None:
+        self.database.writer.wait(self.database.writer.submit(job))
+
     @contextmanager
     def _held_up(self) -> Iterator[None]:
         entered, released = threading.Event(), threading.Event()
@@ -182,7 +185,7 @@ def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
     for number in range(2):
         job = Job(Call([]), interrupt, shareable=False)
         with pytest.raises(KeyboardInterrupt):
-            crowd.database.writer.run(job)
+            crowd.run(job)
         assert job.finished
         assert job.error == "interrupted"
         assert errors(crowd.send(insert(number), insert(number))) == [
@@ -198,7 +201,7 @@ def test_a_write_that_cannot_begin_gives_up(crowd: Crowd) -> None:
         shareable=True,
     )
     with crowd._held_up():
-        crowd.database.writer.run(late)
+        crowd.run(late)
     assert late.error == BUSY
     assert errors(crowd.send(insert(2), insert(3))) == [None, None]
     assert crowd.ask.column("SELECT a FROM t") == [2, 3]
@@ -219,7 +222,7 @@ def test_many_clients_at_once(crowd: Crowd) -> None:
 def test_what_follows_a_client_that_is_gone_is_not_interrupted(crowd: Crowd) -> None:
     gone = threading.Event()
     call = Call([Statement("INSERT INTO t(a) VALUES (1)")], is_gone=gone.is_set)
-    crowd.database.writer.run(Job(call, run_executes, shareable=True))
+    crowd.run(Job(call, run_executes, shareable=True))
     gone.set()
 
     def look(session: Session) -> None:

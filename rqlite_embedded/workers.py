@@ -1,0 +1,122 @@
+"""A pool of threads of which as few as possible are awake (leader/followers).
+
+Threads that run at the same time pass Python's global lock at each call of SQLite or of a socket.
+That costs more than a short request. So one thread runs all tasks, until one takes long.
+"""
+
+from __future__ import annotations
+
+import logging
+import selectors
+import socket
+import threading
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from time import sleep
+
+# A task yields a socket to wait for its input, or None to let the other tasks run first. It may block.
+Task = Iterator[socket.socket | None]
+_TICK = 0.004  # seconds without progress, after which more threads work
+
+logger = logging.getLogger(__name__)
+
+
+class Workers:
+    """Runs tasks, in about one thread for each task that blocks. Thread safe."""
+
+    def __init__(self) -> None:
+        self._ready: deque[Task] = deque()
+        self._arrivals: deque[tuple[socket.socket, Task]] = deque()
+        self._polling = threading.Lock()  # guards the selector; never held while a task runs
+        # Unlike epoll and kqueue, these two need no system call to add or remove a socket.
+        self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        self._wake_in, self._wake_out = socket.socketpair()
+        self._wake_out.setblocking(False)
+        self._selector.register(self._wake_in, selectors.EVENT_READ)
+        self._idle: list[threading.Lock] = []
+        self._active = threading.Event()
+        self._progress = self._closed = False
+        threading.Thread(target=self._watch, name="rqlite-watch", daemon=True).start()
+
+    def add(self, client: socket.socket, task: Task) -> None:
+        """Go on with a task when its socket has input or is shut down."""
+        self._arrivals.append((client, task))
+        if self._polling.locked():
+            with suppress(OSError):  # full or closed: the poll ends anyway
+                self._wake_out.send(b"!")
+
+    def close(self) -> None:
+        """Drop the tasks that wait, and let all threads end."""
+        self._closed = True
+        self._wake_out.close()
+        with self._polling:
+            self._selector.close()
+            self._wake_in.close()
+        self._active.set()
+
+    def _work(self) -> None:
+        wakeup = threading.Lock()
+        wakeup.acquire()
+        while not self._closed:
+            if self._ready:
+                self._step()
+            elif self._polling.acquire(blocking=False):
+                try:
+                    self._poll()
+                finally:
+                    self._polling.release()
+                if not self._active.is_set():
+                    self._active.set()
+            else:
+                self._idle.append(wakeup)
+                wakeup.acquire(blocking=not self._closed)
+
+    def _step(self) -> None:
+        self._progress = True
+        try:
+            task = self._ready.popleft()
+            client = next(task)
+        except (IndexError, StopIteration):  # another thread was faster, or the task has ended
+            return
+        if client is None:
+            self._ready.append(task)
+        else:
+            self.add(client, task)
+
+    def _poll(self) -> None:
+        while not self._ready and not self._closed:
+            while self._arrivals:
+                client, task = self._arrivals.popleft()
+                self._selector.register(client.fileno(), selectors.EVENT_READ, task)
+            for key, _ in self._selector.select():
+                if key.data is None:
+                    self._wake_in.recv(4096)
+                else:
+                    self._ready.append(self._selector.unregister(key.fd).data)
+        self._progress = True
+
+    def _watch(self) -> None:
+        """If all threads are held up, wake one for each task that is ready, and one to poll."""
+        while not self._closed:
+            if not self._progress:
+                self._active.clear()
+                if not self._polling.locked():
+                    for _ in range(len(self._ready) + 1):
+                        self._wake()
+                elif not self._closed:
+                    self._active.wait()
+            self._progress = False
+            sleep(_TICK)
+        while self._idle:
+            self._wake()
+
+    def _wake(self) -> None:
+        if self._idle:
+            self._idle.pop().release()
+            return
+        try:
+            threading.Thread(target=self._work, name="rqlite-http", daemon=True).start()
+        except RuntimeError as exc:  # the system allows no more threads
+            logger.warning("requests have to wait: %s", exc)
+            sleep(0.1)
