@@ -145,6 +145,7 @@ def load(service: Service, request: Request) -> Outcome:
         timed=request.params.timings,
         returning=False,
         roll_back_on_error=True,
+        time_limit=service.time_limit,
         is_gone=request.is_gone,
     )
     return submit(service, answer, Job(call, run_executes, shareable=False))
@@ -167,7 +168,7 @@ def _loaded(service: Service, request: Request) -> Response:
 
 def _replace(service: Service, request: Request, success: Response) -> Response:
     try:
-        backups.replace(service.database, request.pieces())
+        backups.replace(service.database, request.pieces(), service.time_limit)
     except backups.InvalidDatabase as exc:
         return error(503 if request.path == "/boot" else 500, str(exc))
     return success

@@ -7,6 +7,7 @@ import tempfile
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from time import monotonic
 from typing import Any
 
 import apsw
@@ -66,19 +67,20 @@ def _gathered(lines: Iterable[str]) -> Iterator[bytes]:
     yield bytes(piece)
 
 
-def replace(database: Database, data: Iterable[bytes]) -> None:
+def replace(database: Database, data: Iterable[bytes], time_limit: float) -> None:
     """Put the database in ``data`` in the place of the present one. Raises InvalidDatabase."""
     with tempfile.TemporaryDirectory(prefix="rqlite-") as folder:
         path = os.path.join(folder, "loaded.sqlite")
         with open(path, "wb") as file:
             file.writelines(_with_mode(data, _DELETE))
         try:
-            source = apsw.Connection(path)
-            try:
+            with closing(apsw.Connection(path)) as source:
+                end = monotonic() + time_limit
+                source.set_progress_handler(lambda: monotonic() > end, 1000)
                 _demand_soundness(source)
                 database.writer.exclusively(lambda session: _copy(source, session))
-            finally:
-                source.close()
+        except apsw.InterruptError:
+            raise InvalidDatabase("the file was not checked in time: see -time-limit") from None
         except apsw.Error as exc:
             raise InvalidDatabase(f"invalid SQLite data: {exc}") from None
     database.reopen()
@@ -126,22 +128,16 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
 
 def _vacuum(database: Database, path: str) -> None:
     # Clients' sessions may not write files.
-    connection = apsw.Connection(database.path, flags=apsw.SQLITE_OPEN_READONLY)
-    try:
+    with closing(apsw.Connection(database.path, flags=apsw.SQLITE_OPEN_READONLY)) as connection:
         connection.set_busy_timeout(5_000)
         connection.execute("VACUUM INTO ?", (path,))
-    finally:
-        connection.close()
 
 
 def _copy_out(session: Session, path: str) -> None:
-    target = apsw.Connection(path)
-    try:
+    with closing(apsw.Connection(path)) as target:
         target.execute("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF").fetchall()
         with target.backup("main", session.connection, "main") as copy:
             copy.step(-1)
-    finally:
-        target.close()
 
 
 def _pieces(path: str) -> Iterator[bytes]:

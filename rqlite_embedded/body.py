@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import count
 from math import inf
 from typing import Any, NamedTuple, NoReturn
 
@@ -12,14 +14,26 @@ from .params import quote
 from .values import Value, replace_invalid_utf8
 
 _LONG = 1 << 16
+_WINDOWS = (1 << 10, 1 << 17)  # characters that are decoded at a stretch
 _START = re.compile(r"\[[ \t\n\r]*(?P<end>\])?")
 _NEXT = re.compile(r"[ \t\n\r]*+(?:,[ \t\n\r]*|(?P<end>\]))")
+_MARK = re.compile(r"[ \t\n\r]*+([]},:]?)[ \t\n\r]*")
+_NUMBERS = re.compile(r"([ \t\n\r]*+[0-9][0-9, \t\n\r]{0,65536})([],])")
+_FORM = re.compile(r"\[(?:v(?:,v)*+)?\]|\{(?:v:v(?:,v:v)*+)?\}")
 _BYTES = frozenset(range(256))
 _SMALLEST, _LARGEST = -(2**63), 2**63 - 1
 
 
 class BodyError(Exception):
     """The body is refused; the text is the response's."""
+
+
+class TooLarge(BodyError):
+    """The body has too many statements, or a statement has too many arguments."""
+
+
+class NoStatements(BodyError):
+    """The body is an empty list."""
 
 
 class Statement(NamedTuple):
@@ -50,20 +64,20 @@ def parse_body(body: bytes, max_statements: float) -> list[Statement]:
     has_surrogates = "\\ud" in text or "\\uD" in text
     statements: list[Statement] = []
     try:
-        for item in _items(text):
+        for item in _items(text, max_statements):
             if len(statements) >= max_statements:
-                raise BodyError(f"too many statements: the limit is {max_statements}")
+                raise TooLarge(f"too many statements: the limit is {max_statements}")
             statements.append(
                 _statement(_without_lone_surrogates(item) if has_surrogates else item)
             )
     except (ValueError, RecursionError):
         raise BodyError("invalid JSON body") from None
     if not statements:
-        raise BodyError("no statements")
+        raise NoStatements("no statements")
     return statements
 
 
-def _items(text: str) -> Iterator[Any]:
+def _items(text: str, limit: float) -> Iterator[Any]:
     """Yield the items of a JSON list. Decode a long list item by item: the decoder stops all other threads."""
     if len(text) < _LONG or not text.startswith("["):
         parsed, _ = _DECODER.raw_decode(text[:_LONG])
@@ -73,11 +87,47 @@ def _items(text: str) -> Iterator[Any]:
         return
     mark = _START.match(text)
     while mark and not mark["end"]:
-        item, position = _DECODER.raw_decode(text, mark.end())
+        item, position = _item(text, mark.end(), limit)
         yield item
         mark = _NEXT.match(text, position)
     if not mark:
         raise ValueError("neither a comma nor the end of the list")
+
+
+def _item(text: str, start: int, limit: float) -> tuple[Any, int]:
+    """Return the JSON value at ``start``, and its end."""
+    if limit == inf:
+        return _DECODER.raw_decode(text, start)
+    for size in _WINDOWS:
+        with suppress(ValueError):
+            item, length = _DECODER.raw_decode(text[start : start + size])
+            return item, start + length
+    return _long_value(text, start, count(limit + 1, -1))
+
+
+def _long_value(text: str, start: int, left: Iterator[float]) -> tuple[Any, int]:
+    """Decode value by value; a BLOB counts as one."""
+    if next(left) < 0:
+        raise TooLarge("too many arguments in one statement")
+    if not text.startswith(("[", "{"), start):
+        return _DECODER.raw_decode(text, start)
+    blob, end = bytearray(), start + 1
+    while text[start] == "[" and (numbers := _NUMBERS.match(text, end)):
+        blob.extend(json.loads(f"[{numbers[1]}]"))
+        end = numbers.end()
+        if numbers[2] == "]":
+            return bytes(blob), end
+    values, marks, end = [], "", start + 1
+    while (mark := _MARK.match(text, end)) and mark[1] not in ("]", "}"):
+        value, end = _long_value(text, mark.end(), left)
+        values.append(value)
+        marks += mark[1] + "v"
+    if not mark or not _FORM.fullmatch(text[start] + marks + mark[1]):
+        raise ValueError("neither a list nor an object")
+    if mark[1] == "}" and {*map(type, values[::2])} - {str}:
+        raise ValueError("a name is not a string")
+    pairs = zip(values[::2], values[1::2], strict=True)
+    return values if mark[1] == "]" else dict(pairs), mark.end()
 
 
 def _statement(item: Any) -> Statement:
@@ -85,8 +135,6 @@ def _statement(item: Any) -> Statement:
         return Statement(item)
     if type(item) is not list or not item or type(item[0]) is not str:
         raise BodyError("invalid request")
-    if len(item) == 1:
-        return Statement(item[0])
     if dict not in map(type, item):
         return Statement(item[0], tuple([_argument(value) for value in item[1:]]))
     return _named_statement(item)
@@ -118,7 +166,7 @@ def _argument(value: Any) -> Value:
         return None
     if kind is bool:
         return int(value)
-    if kind is list and {*map(type, value)} <= {int} and {*value} <= _BYTES:
+    if kind is bytes or (kind is list and {*map(type, value)} <= {int} and {*value} <= _BYTES):
         return bytes(value)
     raise BodyError("unsupported type: a BLOB is a list of numbers from 0 to 255")
 

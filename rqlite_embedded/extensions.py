@@ -5,7 +5,10 @@ and hashes, under the names that sqlean gives them. SQLite's own mathematical fu
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Callable
+from contextlib import suppress
+from functools import lru_cache, partial
 from typing import Any
 
 import apsw
@@ -13,26 +16,61 @@ import regex
 
 _HASHES = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 _PATIENCE = 5.0  # seconds; some patterns take for ever
+_LARGEST = 50_000  # items of a compiled pattern, some 250 bytes each
+_TOKEN = re.compile(
+    r"\\.|\[\^?\]?(?:\\.|[^]\\])*+\]?|\{(?=[0-9,])([0-9]*+),?[0-9]*+\}|.", re.DOTALL
+)
+# Comments, flags and sets in sets can hide what is repeated.
+_OTHER_SYNTAX = re.compile(r"\(\?[\w-]*[xV#]|\(\?[\w-]*\)[{+]|\[:")
 
 
 def add_functions(connection: apsw.Connection) -> None:
     """Give them to a connection; they are deterministic, so that indexes and checks may use them."""
-    connection.create_scalar_function("regexp", _regexp, 2, deterministic=True)
+    connection.create_scalar_function("regexp", partial(_regexp, connection), 2, deterministic=True)
     for name in _HASHES:
         connection.create_scalar_function(f"crypto_{name}", _hash(name), 1, deterministic=True)
 
 
-def _regexp(*arguments: Any) -> bool | None:
+def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
     """``value REGEXP pattern``, by Python's rules; unlike ``re``, others can work meanwhile."""
     pattern, value = arguments
     if pattern is None or value is None:
         return None
+    compiled = _compile(str(pattern))
+    for share in (64, 16, 4, 1):  # a search cannot be interrupted, only begun again
+        with suppress(TimeoutError):
+            return compiled.search(str(value), timeout=_PATIENCE / share) is not None
+        if connection.is_interrupted:
+            raise apsw.InterruptError("interrupted")
+    raise apsw.SQLError("the regular expression takes too long")
+
+
+@lru_cache(maxsize=8)
+def _compile(pattern: str) -> Any:
     try:
-        return regex.search(str(pattern), str(value), timeout=_PATIENCE) is not None
-    except regex.error as error:
+        if len(pattern) > _LARGEST or _size(pattern) > _LARGEST:
+            raise ValueError("too large")
+        return regex.compile(pattern, cache_pattern=False)
+    except (regex.error, ValueError, RecursionError) as error:
         raise apsw.SQLError(f"invalid regular expression: {error}") from None
-    except TimeoutError:
-        raise apsw.SQLError("the regular expression takes too long") from None
+
+
+def _size(pattern: str) -> int:
+    """Estimate the compiled size. The compiler writes out all repeats, and stops all threads meanwhile."""
+    if _OTHER_SYNTAX.search(pattern):  # assume that all repeats are nested
+        digits = sum(map(str.isdigit, pattern.partition("{")[2]))
+        return int(len(pattern) * 10**digits) << min(pattern.count("+"), pattern.count(")"))
+    groups = [[0]]  # the sizes of the items in each open group
+    for token in _TOKEN.finditer(pattern):
+        if token[0] == "(":
+            groups.append([1])
+        elif token[0] == ")" and len(groups) > 1:
+            groups[-2].append(sum(groups.pop()))
+        elif token[0] == "+" or token[1]:
+            groups[-1][-1] *= int(token[1] or 1) + 1
+        else:
+            groups[-1].append(len(token[0]))
+    return sum(map(sum, groups))
 
 
 def _hash(name: str) -> Callable[..., bytes | None]:

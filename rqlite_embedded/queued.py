@@ -10,6 +10,8 @@ from dataclasses import dataclass
 
 from .body import Statement
 
+_MAX_SIZE = 1 << 24  # bytes; one more entry may exceed it
+
 
 @dataclass
 class Settings:
@@ -26,6 +28,7 @@ class Entry:
     """What one request left in the queue."""
 
     statements: list[Statement]
+    size: int  # bytes in memory, about
     sequence_number: int = 0
     written: bool = False
 
@@ -40,6 +43,7 @@ class WriteQueue:
         self._entries: deque[Entry] = deque()
         self._changed = threading.Condition()
         self._last_number = time.time_ns()
+        self._size = 0  # of all entries that are not written
         self._closed = False
         self._thread: threading.Thread | None = None
 
@@ -51,7 +55,10 @@ class WriteQueue:
                     target=self._serve, name="rqlite-queue", daemon=True
                 )
                 self._thread.start()
-            self._changed.wait_for(lambda: len(self._entries) < self.settings.capacity)
+            self._changed.wait_for(
+                lambda: len(self._entries) < self.settings.capacity and self._size < _MAX_SIZE
+            )
+            self._size += entry.size
             self._last_number += 1
             entry.sequence_number = self._last_number
             self._entries.append(entry)
@@ -82,6 +89,7 @@ class WriteQueue:
             with self._changed:
                 for entry in batch:
                     entry.written = True
+                    self._size -= entry.size
                 self._changed.notify_all()
 
     def _next_batch(self) -> list[Entry]:
@@ -89,7 +97,8 @@ class WriteQueue:
         with self._changed:
             self._changed.wait_for(lambda: self._closed or bool(self._entries))
             self._changed.wait_for(
-                lambda: self._closed or len(self._entries) >= size, self.settings.timeout
+                lambda: self._closed or len(self._entries) >= size or self._size >= _MAX_SIZE,
+                self.settings.timeout,
             )
             batch = [self._entries.popleft() for _ in range(min(size, len(self._entries)))]
             self._changed.notify_all()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from time import perf_counter
 from typing import TYPE_CHECKING
 
-from .body import BodyError, Statement, parse_body
+from .body import BodyError, NoStatements, Statement, TooLarge, parse_body
 from .exchange import JSON, Outcome, Request, Response, error
 from .execution import Call, CallError, Runner, run_executes, run_mixed, run_queries
 from .plans import is_plain
@@ -147,9 +147,7 @@ def _read(
     return answer.succeeded(results, database.next_index() if logged else 0)
 
 
-def _write(
-    service: Service, request: Request, statements: list[Statement], run: Runner
-) -> Outcome:
+def _write(service: Service, request: Request, statements: list[Statement], run: Runner) -> Outcome:
     call = _call(service, request, statements)
     answer = Answer(service, request, call.shape)
     shareable = not call.db_timeout and all(is_plain(s.sql) for s in statements)
@@ -176,10 +174,10 @@ def _enqueue(service: Service, request: Request) -> Response:
     try:
         statements = parse_body(request.body, service.max_statements)
     except BodyError as exc:
-        if str(exc).startswith("too many") or (str(exc) == "no statements" and not wait):
+        if isinstance(exc, TooLarge) or (isinstance(exc, NoStatements) and not wait):
             return error(400, str(exc))
         statements = []  # other bodies are accepted and dropped
-    entry = Entry(statements)
+    entry = Entry(statements, len(request.body) + sum(200 + 40 * len(s.args) for s in statements))
     answer = Answer(service, request)
     service.queue.put(entry)
     if wait and not service.queue.wait(entry, request.params.timeout()):
