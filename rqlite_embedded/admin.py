@@ -11,7 +11,7 @@ from . import backups
 from . import status as state
 from .body import Statement
 from .exchange import JSON, TEXT, Outcome, Request, Response, error
-from .execution import Call, run_executes
+from .execution import Call, CallError, run_executes
 from .results import encode_response, finish
 from .statements import NOT_UTF8, Answer, submit
 from .writer import Job
@@ -96,7 +96,11 @@ def remove(service: Service, request: Request) -> Response:
 
 def snapshot(service: Service, request: Request) -> Response:
     """POST /snapshot: a checkpoint of the write-ahead log."""
-    return Response(200 if service.database.checkpoint() else 204)
+    call = Call([], time_limit=service.time_limit, is_gone=request.is_gone)
+    try:
+        return Response(200 if service.database.checkpoint(call) else 204)
+    except CallError as exc:
+        return error(503, str(exc))
 
 
 def reap(service: Service, request: Request) -> Response:

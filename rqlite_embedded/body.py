@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+import threading
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import count
 from math import inf
 from typing import Any, NamedTuple, NoReturn
@@ -20,6 +21,8 @@ _NEXT = re.compile(r"[ \t\n\r]*+(?:,[ \t\n\r]*|(?P<end>\]))")
 _MARK = re.compile(r"[ \t\n\r]*+([]},:]?)[ \t\n\r]*")
 _NUMBERS = re.compile(r"([ \t\n\r]*+[0-9][0-9, \t\n\r]{0,65536})([],])")
 _FORM = re.compile(r"\[(?:v(?:,v)*+)?\]|\{(?:v:v(?:,v:v)*+)?\}")
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_PARSING = threading.Lock()  # two long bodies at once take twice the memory, and no less time
 _BYTES = frozenset(range(256))
 _SMALLEST, _LARGEST = -(2**63), 2**63 - 1
 
@@ -64,12 +67,11 @@ def parse_body(body: bytes, max_statements: float) -> list[Statement]:
     has_surrogates = "\\ud" in text or "\\uD" in text
     statements: list[Statement] = []
     try:
-        for item in _items(text, max_statements):
-            if len(statements) >= max_statements:
-                raise TooLarge(f"too many statements: the limit is {max_statements}")
-            statements.append(
-                _statement(_without_lone_surrogates(item) if has_surrogates else item)
-            )
+        with _PARSING if len(text) > _LONG and max_statements != inf else nullcontext():
+            for item in _items(text, max_statements):
+                if len(statements) >= max_statements:
+                    raise TooLarge(f"too many statements: the limit is {max_statements}")
+                statements.append(_statement(_clean(item) if has_surrogates else item))
     except (ValueError, RecursionError):
         raise BodyError("invalid JSON body") from None
     if not statements:
@@ -96,7 +98,7 @@ def _items(text: str, limit: float) -> Iterator[Any]:
 
 def _item(text: str, start: int, limit: float) -> tuple[Any, int]:
     """Return the JSON value at ``start``, and its end."""
-    if limit == inf:
+    if limit == inf or text.startswith('"', start):
         return _DECODER.raw_decode(text, start)
     for size in _WINDOWS:
         with suppress(ValueError):
@@ -195,18 +197,10 @@ def _text_or_blob(text: str) -> str | bytes:
     return text
 
 
-def _without_lone_surrogates(value: Any) -> Any:
-    if type(value) is str:
-        try:
-            value.encode()
-        except UnicodeEncodeError:
-            return value.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
-        return value
+def _clean(value: Any) -> Any:
+    """Replace the lone surrogates in all texts."""
     if type(value) is list:
-        return [_without_lone_surrogates(element) for element in value]
+        return [_clean(element) for element in value]
     if type(value) is dict:
-        return {
-            _without_lone_surrogates(name): _without_lone_surrogates(element)
-            for name, element in value.items()
-        }
-    return value
+        return {_clean(name): _clean(element) for name, element in value.items()}
+    return _SURROGATE.sub("\ufffd", value) if type(value) is str else value

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import gc
 import signal
 import sys
 import threading
@@ -18,37 +19,45 @@ from .queued import Settings
 from .server import TLS, EmbeddedServer, Options
 
 _DEFAULTS = Options()
-_HEAP = 1 << 27  # bytes that SQLite may take
-_MMAP_THRESHOLD = -3  # from malloc.h
+_HEAP = 96 << 20  # bytes that SQLite may take
+_MMAP_THRESHOLD, _ARENA_MAX = -3, -8  # from malloc.h
 
 
 def main(words: list[str] | None = None) -> int:
     """Serve until SIGTERM or SIGINT (Ctrl+C); return the exit status."""
     path, options = parse(sys.argv[1:] if words is None else words)
     stop = threading.Event()
+    _tune_process()
     try:
         with EmbeddedServer(path, options) as server:
             for number in (signal.SIGTERM, signal.SIGINT):
                 signal.signal(number, lambda *_: stop.set())
-            # A thread that computes in Python lets the others wait for this long.
-            sys.setswitchinterval(0.001)
-            _limit_memory()
+            blocks = sys.getallocatedblocks()
             address = options.advertised or server.url
             print(f"rqlite_embedded serves {path} at {address}", file=sys.stderr)
             while not stop.wait(1.0):  # Windows delivers no signal to a wait without an end
-                pass
+                if sys.getallocatedblocks() < blocks + 50_000:
+                    gc.collect()
     except (DatabaseInUse, CredentialsError, OSError, apsw.Error) as exc:
         print(f"rqlite_embedded: {exc}", file=sys.stderr)
         return 1
     return 0
 
 
-def _limit_memory() -> None:
+def _tune_process() -> None:
+    # A thread that computes in Python lets the others wait for this long.
+    sys.setswitchinterval(0.0002)
+    # A long statement waits for Python's lock now and then: its holder needs the processor more.
+    apsw.connection_hooks.append(lambda new: new.set_progress_handler(bool, 50_000, id="pause"))
+    # A full collection stops all threads. So `main` collects while there are few objects.
+    gc.freeze()
+    gc.set_threshold(700, 10, 1000)
     # A single row could hold thousands of long values.
     apsw.hard_heap_limit(_HEAP)
     # Otherwise glibc keeps the memory of long values; other systems do not have this function.
     with suppress(AttributeError, OSError, TypeError):
-        ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, 1 << 20)
+        ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, 1 << 18)
+        ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
 
 
 def parse(words: list[str]) -> tuple[str, Options]:

@@ -17,6 +17,7 @@ from typing import Literal
 import apsw
 from filelock import lock_descriptor
 
+from .execution import Call
 from .functions import hide_functions
 from .plans import Plan, is_explain
 from .session import PrepareError, Session
@@ -180,15 +181,14 @@ class Database:
         self._generation += 1
         self._reader_plans.clear()
 
-    def checkpoint(self) -> bool:
-        """Move the write-ahead log into the database file; whether anything came since the last."""
-        with self._lock:
-            found_new = self.index != self._checkpointed
-            self._checkpointed = self.index
-        self.writer.exclusively(
-            lambda session: session.connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
-        )
-        return found_new
+    def checkpoint(self, call: Call) -> bool:
+        """Move the write-ahead log into the database file; whether anything came since the last.
+
+        Raises CallError if the writer stays busy.
+        """
+        self.writer.exclusively(lambda session: session.connection.wal_checkpoint(), call)
+        before, self._checkpointed = self._checkpointed, self.index
+        return before != self._checkpointed
 
     def close(self, patience: float = -1) -> None:
         """Finish the write that runs, for at most ``patience`` seconds, and close everything."""

@@ -38,6 +38,8 @@ _PATIENCE = 30.0
 _SLOWEST = 10_000
 _LINGER = 1.0
 _GRACE = 1.0
+_HALF_CLOSED = 0.2
+_CHECK = 0.1  # seconds between two looks at the time limits
 _PIECE = 1 << 16
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 _HANG_UP = getattr(select, "POLLRDHUP", 0)
@@ -63,7 +65,7 @@ class HttpServer:
     def start(self, host: str, port: int, tls: SSLContext | None = None) -> int:
         """Listen; return the port."""
         self._listener = _listen(host, port)
-        self._listener.settimeout(1.0)
+        self._listener.settimeout(_CHECK)
         self._tls = tls
         self._workers = Workers()
         threading.Thread(target=self._accept, name="rqlite-accept", daemon=True).start()
@@ -133,7 +135,7 @@ class HttpServer:
                     sleep(0.1)  # too many files may be open: the loop must not spin
             else:
                 self._open(client)
-            if monotonic() - looked > 1.0:
+            if monotonic() - looked > _CHECK:
                 looked = monotonic()
                 self.service.database.stop_late()
                 for connection in list(self._connections):
@@ -201,7 +203,8 @@ class Connection:
 
     def is_gone(self) -> bool:
         """Return whether the client has closed, or the server wants to."""
-        if self._server.stopping or not _HANG_UP:
+        # A client may close its half and still wait for a short request.
+        if self._server.stopping or not _HANG_UP or monotonic() < self.since + _HALF_CLOSED:
             return self._server.interrupting
         number = self._socket.fileno()
         if number < 0:  # closed here
@@ -242,6 +245,7 @@ class Connection:
                 self._message.outcome.close()
             self._server.forget(self)
             self._socket.close()
+            del self._parser  # a cycle would keep the bodies in memory
             self.ended.set()
 
     def _receive(self) -> bool:
@@ -370,7 +374,7 @@ class Connection:
         assert outcome is not None
         if isinstance(outcome, Request):
             # Only now: a client that does not read its refusals must not keep its place.
-            self.busy, self.deadline = True, inf
+            self.since, self.busy, self.deadline = monotonic(), True, inf
             yield None  # each step is faster if it is done for all clients in a row
             outcome = yield from self._work(outcome, message)
             if self._server.interrupting:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from .body import Statement
 
-_MAX_SIZE = 1 << 24  # bytes; one more entry may exceed it
+_MAX_SIZE = 1 << 23  # bytes; one more entry may exceed it
 
 
 @dataclass

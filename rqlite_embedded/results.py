@@ -8,15 +8,12 @@ import re
 from base64 import b64encode
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 from tempfile import TemporaryFile
 from typing import IO, Any
 
 from .values import Row, Value, format_float
 
-Pieces = Generator[
-    bytes, None, None
-]  # a large body; whoever does not read it to its end has to close it
+Pieces = Generator[bytes, None, None]  # a large body; read it to its end, or close it
 
 encode_string: Callable[[str], str] = json.encoder.encode_basestring
 _encode: Callable[[Any], str] = json.JSONEncoder(
@@ -24,7 +21,7 @@ _encode: Callable[[Any], str] = json.JSONEncoder(
 ).encode
 _FEW_ROWS = 8
 _PIECE = 1 << 16
-_SLICE = 3 << 14  # of a long value; base64 needs a multiple of 3
+_SLICE = 3 << 12  # of a long value; base64 needs a multiple of 3
 _NATIVE = frozenset((int, str, bool, type(None)))
 _HTML = {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"}
 
@@ -66,7 +63,7 @@ class StoredRows:
         if self._first is None:
             self._file.close()
 
-    def add(self, rows: list[Row]) -> None:
+    def add(self, rows: list[Row], check_interrupt: Callable[[], None]) -> None:
         """Store some rows. A long one has to come alone: encoding it at a stretch would stop all other threads."""
         separator = "," if self._end > self._start else ""
         try:
@@ -74,9 +71,9 @@ class StoredRows:
                 self._file.write(finish(separator + _encode_rows(rows, self._keys, self._shape)))
             else:
                 self._file.write(separator.encode())
-                self._file.writelines(
-                    map(finish, _encode_long_row(rows[0], self._keys, self._shape))
-                )
+                for piece in _encode_long_row(rows[0], self._keys, self._shape):
+                    check_interrupt()
+                    self._file.write(finish(piece))
         except OverflowError as exc:
             self.infinity = str(exc)
         self._end = self._file.tell()
@@ -179,7 +176,8 @@ def _encode_default(result: Result, shape: Shape) -> str:
     assert type(result) is Rows
     members = []
     if result.columns:
-        members.append(_encode_header(tuple(result.columns), tuple(result.types)))
+        members.append(f'"columns":[{",".join(map(encode_string, result.columns))}]')
+        members.append(f'"types":[{",".join(map(encode_string, result.types))}]')
     if isinstance(result.values, StoredRows):
         members.append(f'"values":[{_placeholder(result.values)}]')
     elif result.values:
@@ -239,21 +237,19 @@ def _placeholder(rows: StoredRows) -> str:
     return "\0"
 
 
-def _encode_slices(value: Value, blob_array: bool) -> Iterator[str]:
+def _encode_slices(value: Value | memoryview, blob_array: bool) -> Iterator[str]:
     form = _encoders(blob_array)[type(value)]
-    if not isinstance(value, (str, bytes)) or len(value) <= _SLICE:
+    if not isinstance(value, (str, bytes, memoryview)) or len(value) <= _SLICE:
         yield form(value)
         return
     is_array = blob_array and isinstance(value, bytes)
     yield "[" if is_array else '"'
-    for start in range(0, len(value), _SLICE):
-        yield ("," if is_array and start else "") + form(value[start : start + _SLICE])[1:-1]
+    slices: Iterable[Any] = (value[i : i + _SLICE] for i in range(0, len(value), _SLICE))
+    if isinstance(value, memoryview):
+        slices, form = codecs.iterdecode(slices, "utf-8", "surrogateescape"), encode_string
+    for number, part in enumerate(slices):
+        yield ("," if is_array and number else "") + form(part)[1:-1]
     yield "]" if is_array else '"'
-
-
-@lru_cache(maxsize=512)
-def _encode_header(columns: tuple[str, ...], types: tuple[str, ...]) -> str:
-    return f'"columns":{_encode(columns)},"types":{_encode(types)}'
 
 
 def _change_members(change: Change) -> Iterable[str]:
@@ -281,31 +277,16 @@ def _encode_values(rows: Sequence[Row], blob_array: bool) -> str:
     return "[[" + "],[".join(lines) + "]]"
 
 
-def _encode_bool(value: bool) -> str:
-    return "true" if value else "false"
-
-
-def _encode_null(_: None) -> str:
-    return "null"
-
-
-def _encode_base64(value: bytes) -> str:
-    return '"' + b64encode(value).decode() + '"'
-
-
-def _encode_bytes(value: bytes) -> str:
-    return "[" + ",".join(map(str, value)) + "]"
-
-
 _BASE: dict[type, Callable[[Any], str]] = {
     int: int.__repr__,
     float: format_float,
     str: encode_string,
-    bool: _encode_bool,
-    type(None): _encode_null,
+    bool: lambda value: "true" if value else "false",
+    type(None): lambda _: "null",
+    memoryview: lambda value: encode_string(str(value, "utf-8", "surrogateescape")),
 }
-_WITH_BASE64 = {**_BASE, bytes: _encode_base64}
-_WITH_ARRAYS = {**_BASE, bytes: _encode_bytes}
+_WITH_BASE64 = {**_BASE, bytes: lambda value: f'"{b64encode(value).decode()}"'}
+_WITH_ARRAYS = {**_BASE, bytes: lambda value: "[" + ",".join(map(str, value)) + "]"}
 
 
 def _encoders(blob_array: bool) -> dict[type, Callable[[Any], str]]:

@@ -20,16 +20,16 @@ from .body import Statement
 from .functions import error_text
 from .plans import CACHEABLE, Plan, bind, describe, wrap_as_blobs
 from .results import Change, Rows, Shape, StoredRows
-from .values import Row, Value, ValueConversionError, convert_rows, keep_invalid_utf8
+from .values import Row, Value, ValueConversionError, convert_rows
 
-_STEPS_PER_CHECK = (
-    2_000  # between two looks at the clock; a step of SQLite's virtual machine takes some 20 ns
-)
+_STEPS_PER_CHECK = 2_000  # between two looks at the clock; a step of SQLite takes some 20 ns
 _CACHED_PLANS = 512
 _LONG_TAIL = 1 << 16
 _IN_MEMORY = 1 << 20  # bytes of a result; the rest waits in a temporary file
 _ALL_IN_MEMORY = 1 << 22  # the same for all results of a request
+_LONG_ROW = 1 << 17  # goes to that file at once
 _ROW_SIZE, _VALUE_SIZE = 64, 32  # bytes in memory, about
+_SIZED = frozenset((str, bytes, memoryview))
 _STORING = threading.Lock()  # a long value takes several times its size meanwhile
 
 
@@ -138,6 +138,10 @@ class Session:
         """Raises TimedOut when the time is over."""
         if self._is_stopped or (self._deadline != inf and perf_counter() > self._deadline):
             raise TimedOut
+
+    def _check_interrupt(self) -> None:
+        if self._is_stopped:
+            raise self._interruption()
 
     def _interruption(self) -> Exception:
         if self._is_gone is not None and self._is_gone():
@@ -296,31 +300,35 @@ class Session:
     def _fetch_some(self, cursor: Iterable[Row], result: Rows) -> None:
         rows: list[Row] = []
         stored: StoredRows | None = None
-        size = total = 0  # of what is in memory, and of all
+        size = 0  # of what is in memory
 
         def store(rows: list[Row]) -> None:
             nonlocal stored
             with _STORING:
+                self._check_interrupt()
                 converted = convert_rows(rows, result.types, first=stored is None)
                 stored = stored or StoredRows(result.columns, self.shape, self._first_stored)
                 self._first_stored = self._first_stored or stored
-                stored.add(converted)
+                stored.add(converted, self._check_interrupt)
+                del rows[:], converted
 
         for row in cursor:
             row_size = _ROW_SIZE + _VALUE_SIZE * len(row)
             for value in row:
-                if type(value) is str or type(value) is bytes:
-                    row_size += len(value)
-            total += row_size
+                if type(value) in _SIZED:
+                    row_size += len(value)  # type: ignore[arg-type]
             self._result_size += row_size
             if self._result_size > self._size_limit:
                 raise StatementError("the result is too large: use LIMIT")
             size += row_size
-            if size > _IN_MEMORY and rows:
+            if rows and (size > _IN_MEMORY or row_size > _LONG_ROW):
                 store(rows)
-                rows, size = [], row_size
+                size = row_size
             rows.append(row)
-        if total > _IN_MEMORY or (rows and self._result_size > _ALL_IN_MEMORY):
+            if row_size > _LONG_ROW:
+                row, value, size = (), None, 0  # free a long row before the next one comes
+                store(rows)
+        if rows and (stored or self._result_size > _ALL_IN_MEMORY):
             store(rows)
         result.values = stored or convert_rows(rows, result.types)
 
@@ -371,7 +379,7 @@ class Session:
         wrapped = plan._replace(sql=wrap_as_blobs(plan.sql, width))
         for row in self._start(wrapped, values):
             yield tuple(
-                keep_invalid_utf8(value) if is_text and isinstance(value, bytes) else value
+                memoryview(value) if is_text and isinstance(value, bytes) else value
                 for is_text, value in zip(row[:width], row[width:], strict=True)
             )
 

@@ -9,7 +9,7 @@ from calendar import monthrange
 from collections.abc import Sequence
 
 Value = int | float | str | bytes | None
-Row = Sequence[Value]
+Row = Sequence[Value | memoryview]  # a memoryview is a text that is not decoded, nor always UTF-8
 
 _DATES = frozenset(("date", "datetime", "timestamp"))
 _CONVERTED = _DATES | {"boolean"}
@@ -22,7 +22,7 @@ _TEXT_PREFIXES = (
     "nvarchar",
     "clob",
 )
-_INFERRED = {int: "integer", float: "real", str: "text", bytes: "blob"}
+_INFERRED = {int: "integer", float: "real", str: "text", bytes: "blob", memoryview: "text"}
 _ZERO_TIME = "0001-01-01T00:00:00Z"
 _MILLISECONDS = 10**12
 _MOMENT = re.compile(
@@ -49,11 +49,6 @@ codecs.register_error("rqlite_embedded.replace", _one_mark_per_byte)
 def replace_invalid_utf8(data: bytes) -> str:
     """``data`` as text, U+FFFD for each byte that is not UTF-8."""
     return data.decode("utf-8", "rqlite_embedded.replace")
-
-
-def keep_invalid_utf8(data: bytes) -> str:
-    """``data`` as text, a lone surrogate for each byte that is not UTF-8."""
-    return data.decode("utf-8", "surrogateescape")
 
 
 def is_text_type(declared: str) -> bool:
@@ -87,15 +82,15 @@ def _convert_row(row: Row, types: list[str], dates: list[int]) -> Row:
         converted[i] = _convert_declared(row[i], types[i])
     for i, value in enumerate(converted):
         if type(value) is bytes and is_text_type(types[i]):
-            converted[i] = keep_invalid_utf8(value)
+            converted[i] = memoryview(value)
     return converted
 
 
-def _convert_declared(value: Value, declared: str) -> Value:
+def _convert_declared(value: Value | memoryview, declared: str) -> Value | memoryview:
     if type(value) is int:
         return value > 0 if declared == "boolean" else _unix_time(value)
-    if type(value) is str and declared in _DATES:
-        return _text_time(value)
+    if isinstance(value, (str, memoryview)) and declared in _DATES:
+        return _text_time(value if isinstance(value, str) else str(value, "latin-1"))
     return value
 
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
-from math import inf
+from itertools import groupby
 from queue import Empty, SimpleQueue
 from time import monotonic
 from typing import TypeVar
@@ -27,6 +27,7 @@ from .session import Session, StatementError
 OPEN_TRANSACTION = "the request left a transaction open: it was rolled back"
 BUSY = "another write has kept the database busy for too long: nothing was written"
 _MOST_TOGETHER = 128
+_CHECK = 0.5  # seconds between two looks at a client that waits
 _T = TypeVar("_T")
 
 logger = logging.getLogger(__name__)
@@ -100,8 +101,7 @@ class Writer:
         Unless ``patient``, a job that cannot begin within its time limit fails: SQLite cannot always be
         interrupted. If its client is gone, it does not begin.
         """
-        end = inf if patient else monotonic() + job.call.time_limit
-        is_gone = job.call.is_gone or (lambda: False)
+        start = monotonic()
         while not job.finished:
             if self._turn.acquire(blocking=False):
                 try:
@@ -111,9 +111,9 @@ class Writer:
                     self._end_turn()
                 continue
             try:
-                job.wakeup.get(timeout=max(0.01, min(1.0, end - monotonic())))
+                job.wakeup.get(timeout=_CHECK)
             except Empty:
-                if (is_gone() or monotonic() >= end) and job.give_up():
+                if not patient and _gives_up(job.call, start) and job.give_up():
                     with suppress(ValueError):  # another thread may have taken it off
                         self._waiting.remove(job)
                     job.error = BUSY
@@ -140,9 +140,12 @@ class Writer:
         finally:
             self._end_turn()
 
-    def exclusively(self, action: Callable[[Session], object]) -> None:
-        """Run ``action`` on the connection while nothing else does."""
-        self._turn.acquire()
+    def exclusively(self, action: Callable[[Session], object], call: Call | None = None) -> None:
+        """Run ``action`` on the connection while nothing else does. Raises CallError if ``call`` gives up."""
+        start = monotonic()
+        while not self._turn.acquire(timeout=_CHECK):
+            if call and _gives_up(call, start):
+                raise CallError(BUSY)
         try:
             self._session.control("SELECT 1")  # SQLite keeps an interrupt until the next statement
             action(self._session)
@@ -180,8 +183,13 @@ class Writer:
         while self._waiting and len(jobs) < _MOST_TOGETHER:
             jobs.append(self._waiting.popleft())
         try:
-            for group in _groups(jobs):
-                self._run_group(group)
+            for shareable, members in groupby(jobs, lambda job: job.shareable):
+                group = list(members)
+                done = shareable and len(group) > 1 and self._run_together(group)
+                for job in filter(Job.begin, group):
+                    if not done:
+                        self._run_alone(job)
+                    self._finish(job)
         except BaseException:
             # An interrupt of the thread that happens to work for the others, too.
             self._session.roll_back()
@@ -190,15 +198,6 @@ class Writer:
                     job.results, job.error = [], "interrupted"
                     self._finish(job)
             raise
-
-    def _run_group(self, jobs: list[Job]) -> None:
-        if len(jobs) > 1 and self._run_together(jobs):
-            for job in filter(Job.begin, jobs):
-                self._finish(job)
-        else:
-            for job in filter(Job.begin, jobs):
-                self._run_alone(job)
-                self._finish(job)
 
     def _finish(self, job: Job) -> None:
         job.index = self._next_index()
@@ -236,16 +235,8 @@ class Writer:
         return True
 
 
-def _groups(jobs: list[Job]) -> Iterator[list[Job]]:
-    """The jobs in their order, those that may share a transaction together."""
-    group: list[Job] = []
-    for job in jobs:
-        if group and not (job.shareable and group[-1].shareable):
-            yield group
-            group = []
-        group.append(job)
-    if group:
-        yield group
+def _gives_up(call: Call, start: float) -> bool:
+    return monotonic() >= start + call.time_limit or bool(call.is_gone and call.is_gone())
 
 
 def _owes_parents(session: Session) -> bool:
