@@ -27,11 +27,8 @@ def readyz(service: Service, request: Request) -> Response:
     """GET /readyz."""
     if "noleader" in request.params:
         return Response(200, TEXT, b"[+]node ok")
-    lines = ["[+]node ok", "[+]leader ok", "[+]store ok"]
-    if "sync" in request.params:
-        lines.append("[+]sync ok")
-    lines.append("[+]db ok")
-    return Response(200, TEXT, "\n".join(lines).encode())
+    sync = b"[+]sync ok\n" if "sync" in request.params else b""
+    return Response(200, TEXT, b"[+]node ok\n[+]leader ok\n[+]store ok\n%b[+]db ok" % sync)
 
 
 def status(service: Service, request: Request) -> Response:
@@ -112,10 +109,7 @@ def reap(service: Service, request: Request) -> Response:
 def variables(service: Service, request: Request) -> Response:
     """GET /debug/vars."""
     wanted = request.params.get("key")
-    maps: dict[str, Any] = {
-        "http": service.counters.snapshot(),
-        "store": {"index": service.database.index},
-    }
+    maps = {"http": service.counters.snapshot(), "store": {"index": service.database.index}}
     return _json(request, {name: value for name, value in maps.items() if wanted in ("", name)})
 
 
@@ -134,9 +128,10 @@ def backup(service: Service, request: Request) -> Response:
 def load(service: Service, request: Request) -> Outcome:
     """POST /db/load: a whole database, or SQL text."""
     if backups.looks_like_sqlite(request.peek(backups.HEADER_SIZE)):
-        return _replace(service, request, _loaded(service, request))
+        body = finish(encode_response(), pretty=request.params.pretty)
+        return _replace(service, request, Response(200, TEXT, body, service.node.served_by))
     # The answer is no more associative, and has no more of an index, than a script's is.
-    answer = Answer(service, request, content_type=TEXT, indexed=False)
+    answer = Answer(service, request, script=True)
     text = request.peek(_LARGEST_TEXT + 1)
     if len(text) > _LARGEST_TEXT:
         return error(413, "the SQL text is too large: load a database file")
@@ -163,11 +158,6 @@ def boot(service: Service, request: Request) -> Response:
     if not backups.looks_like_sqlite(head):
         return error(400, "invalid SQLite data")
     return _replace(service, request, Response())
-
-
-def _loaded(service: Service, request: Request) -> Response:
-    body = finish(encode_response(), pretty=request.params.pretty)
-    return Response(200, TEXT, body, service.node.served_by)
 
 
 def _replace(service: Service, request: Request, success: Response) -> Response:

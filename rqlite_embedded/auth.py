@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import binascii
 import hmac
 import json
 
@@ -70,7 +69,7 @@ def _decode(authorization: str) -> tuple[str, str]:
         return "", ""
     try:
         text = base64.b64decode(encoded, validate=True).decode("utf-8", "replace")
-    except (binascii.Error, ValueError):
+    except ValueError:
         return "", ""
     name, colon, password = text.partition(":")
     return (name, password) if colon else ("", "")

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from time import monotonic
-from typing import Any
+from typing import Any, BinaryIO
 
 import apsw
 
@@ -19,7 +19,7 @@ from .session import Session
 HEADER_SIZE = 32
 _MAGIC = b"SQLite format"
 _WAL, _DELETE = b"\x02\x02", b"\x01\x01"
-_MODE = slice(18, 20)
+_MODE_OFFSET = 18
 _PIECE = 1 << 16
 
 
@@ -52,8 +52,9 @@ def make(database: Database, form: str, *, vacuum: bool, tables: list[str]) -> P
                 _vacuum(database, path)
             else:
                 _copy_out(session, path)
-            mode = _DELETE if vacuum or form == "delete" else _WAL
-            yield from _with_mode(_pieces(path), mode)
+            with open(path, "r+b") as file:
+                _set_mode(file, _DELETE if vacuum or form == "delete" else _WAL)
+                yield from iter(lambda: file.read(_PIECE), b"")
 
 
 def _gathered(lines: Iterable[str]) -> Iterator[bytes]:
@@ -72,12 +73,14 @@ def replace(database: Database, data: Iterable[bytes], time_limit: float) -> Non
     with tempfile.TemporaryDirectory(prefix="rqlite-") as folder:
         path = os.path.join(folder, "loaded.sqlite")
         with open(path, "wb") as file:
-            file.writelines(_with_mode(data, _DELETE))
+            file.writelines(data)
+            _set_mode(file, _DELETE)
         try:
             with closing(apsw.Connection(path)) as source:
                 end = monotonic() + time_limit
                 source.set_progress_handler(lambda: monotonic() > end, 1000)
-                _demand_soundness(source)
+                if (problem := source.execute("PRAGMA quick_check(1)").fetchall()[0][0]) != "ok":
+                    raise InvalidDatabase(f"invalid SQLite data: {problem}")
                 database.writer.exclusively(lambda session: _copy(source, session))
         except apsw.InterruptError:
             raise InvalidDatabase("the file was not checked in time: see -time-limit") from None
@@ -92,13 +95,10 @@ def dump(session: Session, tables: list[str]) -> Iterator[str]:
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
     connection.execute("BEGIN")
-    schema: list[tuple[str, str, str]] = _fetch(
-        connection, "SELECT name, type, sql FROM sqlite_schema WHERE sql NOT NULL"
-    )
+    query = "SELECT name, type, sql FROM sqlite_schema WHERE sql NOT NULL"
+    schema: list[Any] = connection.execute(query).fetchall()
     # SQLite's own tables appear only with those that they describe.
-    for name, kind, sql in sorted(
-        schema, key=lambda entry: (entry[0].startswith("sqlite_"), entry)
-    ):
+    for name, kind, sql in sorted(schema, key=lambda row: (row[0].startswith("sqlite_"), row)):
         if kind != "table" or (tables and name not in tables):
             continue
         if name == "sqlite_sequence":
@@ -112,10 +112,6 @@ def dump(session: Session, tables: list[str]) -> Iterator[str]:
         yield from _inserts(connection, name)
     yield from (f"{sql};\n" for _, kind, sql in schema if kind != "table")
     yield "COMMIT;\n"
-
-
-def _fetch(connection: apsw.Connection, sql: str) -> Any:
-    return connection.execute(sql).fetchall()
 
 
 def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
@@ -140,26 +136,11 @@ def _copy_out(session: Session, path: str) -> None:
             copy.step(-1)
 
 
-def _pieces(path: str) -> Iterator[bytes]:
-    with open(path, "rb") as file:
-        yield from iter(lambda: file.read(_PIECE), b"")
-
-
-def _with_mode(pieces: Iterable[bytes], mode: bytes) -> Iterator[bytes]:
-    """The file in ``pieces``, the first of which holds its header, in another journal mode."""
-    changed = False
-    for piece in pieces:
-        if changed or len(piece) < _MODE.stop:
-            yield piece
-        else:
-            yield piece[: _MODE.start] + mode + piece[_MODE.stop :]
-        changed = True
-
-
-def _demand_soundness(source: apsw.Connection) -> None:
-    problem = _fetch(source, "PRAGMA quick_check(1)")[0][0]
-    if problem != "ok":
-        raise InvalidDatabase(f"invalid SQLite data: {problem}")
+def _set_mode(file: BinaryIO, mode: bytes) -> None:
+    """Write the journal mode into the header of a database file, and go to its start."""
+    file.seek(_MODE_OFFSET)
+    file.write(mode)
+    file.seek(0)
 
 
 def _copy(source: apsw.Connection, session: Session) -> None:

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from itertools import count
-from math import inf
+from math import inf, isfinite
 from typing import Any, NamedTuple, NoReturn
 
 from .params import quote
@@ -139,10 +139,6 @@ def _statement(item: Any) -> Statement:
         raise BodyError("invalid request")
     if dict not in map(type, item):
         return Statement(item[0], tuple([_argument(value) for value in item[1:]]))
-    return _named_statement(item)
-
-
-def _named_statement(item: list[Any]) -> Statement:
     args: list[Value] = []
     names: list[str] = []
     complaint = ""
@@ -174,13 +170,10 @@ def _argument(value: Any) -> Value:
 
 
 def _float(value: float) -> float:
-    try:
-        number = float(value)
-    except OverflowError:
-        number = inf
-    if number in (inf, -inf):
-        raise BodyError("invalid number")
-    return number
+    with suppress(OverflowError):
+        if isfinite(value):
+            return float(value)
+    raise BodyError("invalid number")
 
 
 def _text_or_blob(text: str) -> str | bytes:
@@ -188,12 +181,9 @@ def _text_or_blob(text: str) -> str | bytes:
     literal = text.strip()
     if len(literal) > 2 and literal[:2] in ("x'", "X'") and literal.endswith("'"):
         digits = literal[2:-1]
-        try:
-            data = bytes.fromhex(digits)
-        except ValueError:
-            return text
-        if len(data) * 2 == len(digits):
-            return data
+        with suppress(ValueError):
+            if len(data := bytes.fromhex(digits)) * 2 == len(digits):
+                return data
     return text
 
 

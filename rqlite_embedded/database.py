@@ -73,6 +73,7 @@ class Database:
             path = os.path.join(folder, "db.sqlite")
         self.path = os.path.realpath(path)  # two names of a file must not have two locks
         self._state = StateFile(self.path + "-lock")
+        self.next_index = self._state.next_index
         self._lock = threading.Lock()
         self._idle: list[Session] = []
         self._sessions: set[Session] = set()
@@ -82,7 +83,7 @@ class Database:
         self._reader_plans: dict[str, Plan] = {}
         self._closed = False
         try:
-            self.writer = Writer(self._open_writer, self._state.next_index, self.schema_changed)
+            self.writer = Writer(self._open_writer, self.next_index, self.schema_changed)
             self._keep_in_wal_mode()
         except BaseException:
             self._state.close()
@@ -101,10 +102,6 @@ class Database:
     def leave_to_parent(self) -> None:
         """Let go of the lock in a forked process, which must not use the database itself."""
         self._state.abandon()
-
-    def next_index(self) -> int:
-        """Add an entry to the log that changes nothing."""
-        return self._state.next_index()
 
     @contextmanager
     def reader(self) -> Iterator[Session]:
@@ -146,13 +143,16 @@ class Database:
 
     def reopen(self) -> None:
         """Start again with fresh connections: whatever clients have set in the old ones is gone."""
+        self._close_readers()
+        self.writer.reopen()
+        self._keep_in_wal_mode()
+
+    def _close_readers(self) -> None:
         with self._lock:
             self._epoch += 1
             idle, self._idle = self._idle, []
         for session in idle:
             session.close()
-        self.writer.reopen()
-        self._keep_in_wal_mode()
 
     def is_read(self, sql: str, *, explains: bool) -> bool:
         """Whether readers can run the text; ``explains``: EXPLAIN of a write counts as a read."""
@@ -195,10 +195,7 @@ class Database:
         if self._closed:
             return
         self._closed = True
-        with self._lock:
-            idle, self._idle = self._idle, []
-        for session in idle:
-            session.close()
+        self._close_readers()
         if self.writer.close(patience):
             self._state.close()
             self._remove_files()

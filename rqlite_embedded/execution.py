@@ -6,18 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
 from time import perf_counter
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from .body import Statement
 from .plans import is_disallowed
-from .results import Change, Failure, Result, Rows, Shape
-from .session import (
-    PrepareError,
-    ReadOnlyError,
-    Session,
-    StatementError,
-    TimedOut,
-)
+from .results import Failure, Result, Rows, Shape
+from .session import PrepareError, ReadOnlyError, Session, StatementError, TimedOut
 
 _NOT_A_QUERY = "attempt to change database via query operation"
 
@@ -69,6 +63,7 @@ class Bracket(NamedTuple):
 ALONE = Bracket("BEGIN", "COMMIT", ("ROLLBACK",))
 NESTED = Bracket("SAVEPOINT _call", "RELEASE _call", ("ROLLBACK TO _call", "RELEASE _call"))
 
+_Mode = Literal["query", "execute", "either"]
 Runner = Callable[[Session, Call, Bracket], "list[Result]"]
 
 
@@ -77,9 +72,7 @@ def run_queries(session: Session, call: Call) -> list[Result]:
     call.start_clock(session)
     if call.transaction:
         _control(session, ALONE.begin)
-    results: list[Result] = [
-        _run_query(session, statement, call) for statement in call.statements if statement.sql
-    ]
+    results = [_run(session, each, call, "query") for each in call.statements if each.sql]
     if call.transaction:
         try:
             session.check_limit()
@@ -91,25 +84,7 @@ def run_queries(session: Session, call: Call) -> list[Result]:
 
 def run_executes(session: Session, call: Call, bracket: Bracket) -> list[Result]:
     """Run a list of writes: in a transaction any error ends and undoes it. Raises CallError."""
-    call.start_clock(session)
-    if call.transaction:
-        _control(session, bracket.begin)
-    results: list[Result] = []
-    for statement in call.statements:
-        if not statement.sql:
-            continue
-        result = _run_execute(session, statement, call)
-        results.append(result)
-        if type(result) is Failure:
-            if call.transaction:
-                _undo(session, bracket)
-                return results
-            if call.roll_back_on_error:
-                session.roll_back()
-                return results
-    if call.transaction:
-        _control(session, bracket.commit)
-    return results
+    return _run_list(session, call, bracket, "execute")
 
 
 def run_mixed(session: Session, call: Call, bracket: Bracket) -> list[Result]:
@@ -118,6 +93,10 @@ def run_mixed(session: Session, call: Call, bracket: Bracket) -> list[Result]:
     In a transaction an error of running ends and undoes it, one of preparation does not.
     Raises CallError.
     """
+    return _run_list(session, call, bracket, "either")
+
+
+def _run_list(session: Session, call: Call, bracket: Bracket, mode: _Mode) -> list[Result]:
     call.start_clock(session)
     if call.transaction:
         _control(session, bracket.begin)
@@ -126,74 +105,43 @@ def run_mixed(session: Session, call: Call, bracket: Bracket) -> list[Result]:
         if not statement.sql:
             continue
         try:
-            results.append(_run_either(session, statement, call))
+            results.append(_run(session, statement, call, mode))
         except PrepareError as exc:
             results.append(Failure(str(exc)))
             continue
-        failed = results[-1]
-        if call.transaction and (
-            type(failed) is Failure or (type(failed) is Rows and failed.error)
-        ):
-            _undo(session, bracket)
+        if _has_failed(results[-1]) and (call.transaction or call.roll_back_on_error):
+            session.limit()  # nothing may interrupt this
+            for sql in bracket.undo if session.in_transaction else ():
+                session.control(sql)
             return results
     if call.transaction:
         _control(session, bracket.commit)
     return results
 
 
-def _run_query(session: Session, statement: Statement, call: Call) -> Rows:
-    start = perf_counter()
+def _run(session: Session, statement: Statement, call: Call, mode: _Mode) -> Result:
+    start, reads = perf_counter(), mode == "query"
     try:
-        rows = session.query(statement, qualify=call.qualify)
+        reads = session.plan(statement.sql).readonly if mode == "either" else reads
+        result = (
+            session.query(statement, qualify=call.qualify)
+            if reads
+            else session.execute(statement, returning=call.returning)
+        )
     except TimedOut:
-        return Rows(error="query timeout")
-    except ReadOnlyError:
-        return Rows(error=_NOT_A_QUERY)
+        return Rows(error="query timeout") if reads else Failure("execute timeout")
     except StatementError as exc:
-        return Rows(error=str(exc))
-    if call.timed:
-        rows.time = perf_counter() - start
-    return rows
-
-
-def _run_execute(session: Session, statement: Statement, call: Call) -> Result:
-    start = perf_counter()
-    try:
-        result = session.execute(statement, returning=call.returning)
-    except TimedOut:
-        return Failure("execute timeout")
-    except StatementError as exc:
-        return Failure(str(exc))
+        if mode == "either" and isinstance(exc, PrepareError):
+            raise
+        text = _NOT_A_QUERY if mode == "query" and isinstance(exc, ReadOnlyError) else str(exc)
+        return Rows(error=text) if reads else Failure(text)
     if call.timed:
         result.time = perf_counter() - start
     return result
 
 
-def _run_either(session: Session, statement: Statement, call: Call) -> Result:
-    start = perf_counter()
-    result: Change | Rows
-    readonly = False
-    try:
-        readonly = session.plan(statement.sql).readonly
-        if readonly:
-            result = session.query(statement, qualify=call.qualify)
-        else:
-            result = session.execute(statement, returning=call.returning)
-    except TimedOut:
-        return Rows(error="query timeout") if readonly else Failure("execute timeout")
-    except PrepareError:
-        raise
-    except StatementError as exc:
-        return Rows(error=str(exc)) if readonly else Failure(str(exc))
-    if call.timed:
-        result.time = perf_counter() - start
-    return result
-
-
-def _undo(session: Session, bracket: Bracket) -> None:
-    if session.in_transaction:
-        for sql in bracket.undo:
-            session.control(sql)
+def _has_failed(result: Result) -> bool:
+    return type(result) is Failure or (type(result) is Rows and bool(result.error))
 
 
 def _control(session: Session, sql: str) -> None:

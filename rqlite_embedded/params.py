@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from urllib.parse import unquote_to_bytes
 
 from .durations import parse_duration
+from .results import Shape
 from .values import replace_invalid_utf8
 
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
-_ESCAPE = re.compile(rb"%([0-9A-Fa-f]{2})")
 _INTEGER = re.compile(r"[+-]?[0-9]+")
 _DURATIONS = ("timeout", "freshness", "db_timeout", "linearizable_timeout")
 _INTEGERS = ("retries", "trailing_logs")
 _LEVELS = frozenset(("none", "weak", "linearizable", "strong", "auto"))
 _CACHEABLE = 256
-DEFAULT_TIMEOUT = 30.0
 
 
 class ParameterError(ValueError):
@@ -31,8 +31,7 @@ class Params:
         self.pretty = "pretty" in values
         self.timings = "timings" in values
         self.transaction = "transaction" in values
-        self.associative = "associative" in values
-        self.blob_array = "blob_array" in values
+        self.shape = Shape("associative" in values, "blob_array" in values)
         self.raft_index = "raft_index" in values
         level = values.get("level", "").lower()
         self.level = level if level in _LEVELS else "weak"
@@ -49,10 +48,6 @@ class Params:
         """The duration ``name`` in seconds."""
         text = self.values.get(name)
         return default if text is None else parse_duration(text)
-
-    def timeout(self) -> float:
-        """The ``timeout`` parameter in seconds."""
-        return self.duration("timeout", DEFAULT_TIMEOUT)
 
     def tables(self) -> list[str]:
         """The ``tables`` parameter as a list of names."""
@@ -90,7 +85,7 @@ def unescape(text: str, *, plus: bool = True) -> str:
     if bad is not None:
         shown = raw[bad.start() : bad.start() + 3].decode("latin-1")
         raise ParameterError(f"invalid URL escape {quote(shown)}")
-    return replace_invalid_utf8(_ESCAPE.sub(lambda escape: bytes((int(escape[1], 16),)), raw))
+    return replace_invalid_utf8(unquote_to_bytes(raw))
 
 
 def quote(text: str) -> str:
@@ -101,12 +96,11 @@ def quote(text: str) -> str:
 def _validate(values: dict[str, str]) -> None:
     if "freshness_strict" in values and "freshness" not in values:
         raise ParameterError("freshness_strict requires freshness")
-    for name in _DURATIONS:
-        if name in values:
-            try:
-                parse_duration(values[name])
-            except ValueError:
-                raise ParameterError(f"{name} is not a valid duration") from None
+    for name in filter(values.__contains__, _DURATIONS):
+        try:
+            parse_duration(values[name])
+        except ValueError:
+            raise ParameterError(f"{name} is not a valid duration") from None
     for name in _INTEGERS:
         if name in values and not _is_int64(values[name]):
             raise ParameterError(f"{name} is not a valid integer")

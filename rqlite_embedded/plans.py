@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import NamedTuple
 
 import apsw
@@ -101,14 +100,7 @@ def wrap_as_blobs(sql: str, width: int) -> str:
 
 def is_plain(sql: str) -> bool:
     """Whether the text is surely one statement that reads or changes rows, and nothing else."""
-    return _is_plain_cached(sql) if len(sql) <= CACHEABLE else _is_plain(sql)
-
-
-def _is_plain(sql: str) -> bool:
     return ";" not in sql.rstrip(_BLANKS + ";") and _keyword(sql) in _DATA_KEYWORDS
-
-
-_is_plain_cached = lru_cache(maxsize=1024)(_is_plain)
 
 
 def is_explain(sql: str) -> bool:

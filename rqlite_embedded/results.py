@@ -27,17 +27,12 @@ _HTML = {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\
 
 
 def _mark_as_invalid(error: UnicodeError) -> tuple[str, int]:
-    if not isinstance(error, UnicodeEncodeError):
-        raise error
+    assert isinstance(error, UnicodeEncodeError)
     return "\\ufffd" * (error.end - error.start), error.end
 
 
 # Lone surrogates stand for bytes that are not UTF-8.
 codecs.register_error("rqlite_embedded.mark", _mark_as_invalid)
-
-
-class EncodingError(Exception):
-    """The results cannot be written as JSON; the text is the response's."""
 
 
 @dataclass
@@ -56,7 +51,7 @@ class StoredRows:
         self._first = first
         self._file: IO[bytes] = first._file if first else TemporaryFile()  # noqa: SIM115 - __del__
         self._start = self._end = self._file.tell()
-        self._keys = _row_keys(columns, shape)
+        self._columns = columns
         self._shape = shape
 
     def __del__(self) -> None:
@@ -68,10 +63,10 @@ class StoredRows:
         separator = "," if self._end > self._start else ""
         try:
             if len(rows) > 1:
-                self._file.write(finish(separator + _encode_rows(rows, self._keys, self._shape)))
+                self._file.write(finish(separator + _encode_rows(rows, self._columns, self._shape)))
             else:
                 self._file.write(separator.encode())
-                for piece in _encode_long_row(rows[0], self._keys, self._shape):
+                for piece in _encode_long_row(rows[0], self._columns, self._shape):
                     check_interrupt()
                     self._file.write(finish(piece))
         except OverflowError as exc:
@@ -117,16 +112,11 @@ Result = Rows | Change | Failure
 def encode_results(results: Sequence[Result], shape: Shape) -> str:
     """The JSON list of ``results``, with a NUL in place of stored rows.
 
-    Raises EncodingError for an infinite number.
+    Raises OverflowError for an infinite number.
     """
-    form = _encode_associative if shape.associative else _encode_default
-    try:
-        return "[" + ",".join([form(result, shape) for result in results]) + "]"
-    except OverflowError as exc:
-        raise EncodingError(
-            "json: error calling MarshalJSON for type *http.DBResults: "
-            f"json: unsupported value: {exc}"
-        ) from None
+    return (
+        "[" + ",".join(["{" + ",".join(_members(result, shape)) + "}" for result in results]) + "]"
+    )
 
 
 def encode_response(
@@ -168,47 +158,42 @@ def finish_stored(text: str, results: Iterable[Result]) -> Pieces:
         yield finish(part)
 
 
-def _encode_default(result: Result, shape: Shape) -> str:
-    if type(result) is Change:
-        return "{" + ",".join(_change_members(result)) + "}"
-    if type(result) is Failure:
-        return '{"error":' + encode_string(result.error) + "}"
-    assert type(result) is Rows
-    members = []
-    if result.columns:
-        members.append(f'"columns":[{",".join(map(encode_string, result.columns))}]')
-        members.append(f'"types":[{",".join(map(encode_string, result.types))}]')
-    if isinstance(result.values, StoredRows):
-        members.append(f'"values":[{_placeholder(result.values)}]')
-    elif result.values:
-        members.append('"values":' + _encode_values(result.values, shape.blob_array))
-    members.extend(_rows_tail(result))
-    return "{" + ",".join(members) + "}"
-
-
-def _encode_associative(result: Result, shape: Shape) -> str:
-    if type(result) is Change:
-        return "{" + ",".join([*_change_members(result), '"rows":null']) + "}"
-    if type(result) is Failure:
-        return '{"error":' + encode_string(result.error) + "}"
-    assert type(result) is Rows
-    members = []
-    if result.columns:
-        types = dict(zip(result.columns, result.types, strict=True))
-        members.append('"types":' + _encode({name: types[name] for name in sorted(types)}))
-    if isinstance(result.values, StoredRows):
-        rows = _placeholder(result.values)
+def _members(result: Result, shape: Shape) -> Iterator[str]:
+    if isinstance(result, Failure):
+        yield '"error":' + encode_string(result.error)
+        return
+    if isinstance(result, Rows):
+        yield from _rows_members(result, shape)
     else:
-        rows = _encode_rows(result.values, _row_keys(result.columns, shape), shape)
-    members.append(f'"rows":[{rows}]')
-    members.extend(_rows_tail(result))
-    return "{" + ",".join(members) + "}"
+        if result.last_insert_id:
+            yield f'"last_insert_id":{result.last_insert_id}'
+        if result.rows_affected:
+            yield f'"rows_affected":{result.rows_affected}'
+    if result.time:
+        yield '"time":' + format_float(result.time)
+    if shape.associative and isinstance(result, Change):
+        yield '"rows":null'
 
 
-_Keys = list[tuple[str, int]]  # what stands before a value, and its place in the row
+def _rows_members(result: Rows, shape: Shape) -> Iterator[str]:
+    if result.columns and shape.associative:
+        types = dict(zip(result.columns, result.types, strict=True))
+        yield '"types":' + _encode(dict(sorted(types.items())))
+    elif result.columns:
+        yield f'"columns":[{",".join(map(encode_string, result.columns))}]'
+        yield f'"types":[{",".join(map(encode_string, result.types))}]'
+    values = result.values
+    if isinstance(values, StoredRows) and values.infinity:
+        raise OverflowError(values.infinity)
+    rows = "\0" if isinstance(values, StoredRows) else _encode_rows(values, result.columns, shape)
+    if rows or shape.associative:
+        yield f'"{"rows" if shape.associative else "values"}":[{rows}]'
+    if result.error:
+        yield '"error":' + encode_string(result.error)
 
 
-def _row_keys(columns: list[str], shape: Shape) -> _Keys:
+def _row_keys(columns: list[str], shape: Shape) -> list[tuple[str, int]]:
+    """Return the text before each value, and its place in the row."""
     if not shape.associative:
         return [("", i) for i in range(len(columns))]
     # Of columns with one name the last is shown; names go out in order.
@@ -216,29 +201,29 @@ def _row_keys(columns: list[str], shape: Shape) -> _Keys:
     return [(encode_string(name) + ":", places[name]) for name in sorted(places)]
 
 
-def _encode_rows(rows: Iterable[Row], keys: _Keys, shape: Shape) -> str:
-    form = _encoders(shape.blob_array)
-    lines = [",".join([key + form[type(row[i])](row[i]) for key, i in keys]) for row in rows]
-    start, end = ("{", "}") if shape.associative else ("[", "]")
-    return start + f"{end},{start}".join(lines) + end if lines else ""
+def _encode_rows(rows: list[Row], columns: list[str], shape: Shape) -> str:
+    form = _ENCODERS[shape.blob_array]
+    if shape.associative:
+        keys = _row_keys(columns, shape)
+        lines = [",".join([key + form[type(row[i])](row[i]) for key, i in keys]) for row in rows]
+        return "{" + "},{".join(lines) + "}" if lines else ""
+    # The encoder in C takes a while to set up, and cannot write floats and BLOBs as they must be.
+    if len(rows) > _FEW_ROWS and {kind for row in rows for kind in map(type, row)} <= _NATIVE:
+        return _encode(rows)[1:-1]
+    lines = [",".join([form[type(value)](value) for value in row]) for row in rows]
+    return "[" + "],[".join(lines) + "]" if lines else ""
 
 
-def _encode_long_row(row: Row, keys: _Keys, shape: Shape) -> Iterator[str]:
+def _encode_long_row(row: Row, columns: list[str], shape: Shape) -> Iterator[str]:
     yield "{" if shape.associative else "["
-    for number, (key, i) in enumerate(keys):
+    for number, (key, i) in enumerate(_row_keys(columns, shape)):
         yield "," + key if number else key
         yield from _encode_slices(row[i], shape.blob_array)
     yield "}" if shape.associative else "]"
 
 
-def _placeholder(rows: StoredRows) -> str:
-    if rows.infinity:
-        raise OverflowError(rows.infinity)
-    return "\0"
-
-
 def _encode_slices(value: Value | memoryview, blob_array: bool) -> Iterator[str]:
-    form = _encoders(blob_array)[type(value)]
+    form = _ENCODERS[blob_array][type(value)]
     if not isinstance(value, (str, bytes, memoryview)) or len(value) <= _SLICE:
         yield form(value)
         return
@@ -252,31 +237,6 @@ def _encode_slices(value: Value | memoryview, blob_array: bool) -> Iterator[str]
     yield "]" if is_array else '"'
 
 
-def _change_members(change: Change) -> Iterable[str]:
-    if change.last_insert_id:
-        yield f'"last_insert_id":{change.last_insert_id}'
-    if change.rows_affected:
-        yield f'"rows_affected":{change.rows_affected}'
-    if change.time:
-        yield '"time":' + format_float(change.time)
-
-
-def _rows_tail(rows: Rows) -> Iterable[str]:
-    if rows.error:
-        yield '"error":' + encode_string(rows.error)
-    if rows.time:
-        yield '"time":' + format_float(rows.time)
-
-
-def _encode_values(rows: Sequence[Row], blob_array: bool) -> str:
-    # The encoder in C takes a while to set up, and cannot write floats and BLOBs as they must be.
-    if len(rows) > _FEW_ROWS and {kind for row in rows for kind in map(type, row)} <= _NATIVE:
-        return _encode(rows)
-    form = _encoders(blob_array)
-    lines = [",".join([form[type(value)](value) for value in row]) for row in rows]
-    return "[[" + "],[".join(lines) + "]]"
-
-
 _BASE: dict[type, Callable[[Any], str]] = {
     int: int.__repr__,
     float: format_float,
@@ -285,12 +245,10 @@ _BASE: dict[type, Callable[[Any], str]] = {
     type(None): lambda _: "null",
     memoryview: lambda value: encode_string(str(value, "utf-8", "surrogateescape")),
 }
-_WITH_BASE64 = {**_BASE, bytes: lambda value: f'"{b64encode(value).decode()}"'}
-_WITH_ARRAYS = {**_BASE, bytes: lambda value: "[" + ",".join(map(str, value)) + "]"}
-
-
-def _encoders(blob_array: bool) -> dict[type, Callable[[Any], str]]:
-    return _WITH_ARRAYS if blob_array else _WITH_BASE64
+_ENCODERS: dict[bool, dict[type, Callable[[Any], str]]] = {  # by ``blob_array``
+    False: _BASE | {bytes: lambda value: f'"{b64encode(value).decode()}"'},
+    True: _BASE | {bytes: lambda value: "[" + ",".join(map(str, value)) + "]"},
+}
 
 
 def _indent(text: str) -> str:

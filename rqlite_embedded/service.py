@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 from . import admin, statements
 from .auth import Credentials
-from .body import Statement
+from .body import BodyError, Statement
 from .database import Database
 from .exchange import JSON, Outcome, Request, Response, complete, error
 from .execution import Call, CallError, run_executes
@@ -65,7 +65,7 @@ class Service:
         sent = {**self.headers, **outcome.headers}
         if outcome.content_type:
             sent["Content-Type"] = outcome.content_type
-        return outcome.status, sent, outcome.pieces or _in_one(outcome.body)
+        return outcome.status, sent, outcome.pieces or (piece for piece in [outcome.body])
 
     def refuse_site(self, headers: Mapping[str, str]) -> Response | None:
         """Return a refusal if a web page of another site may have sent these headers.
@@ -115,7 +115,10 @@ class Service:
         """Do what an admitted request asks for, in the calling thread."""
         route = _find_route(request.path)
         assert route is not None
-        return route.handler(self, request)
+        try:
+            return route.handler(self, request)
+        except BodyError as exc:
+            return error(400, str(exc))
 
     @staticmethod
     def takes_files(request: Request) -> bool:
@@ -164,10 +167,6 @@ def _name(address: str) -> str:
     return "" if address.startswith("[") else address.partition(":")[0].lower()
 
 
-def _in_one(body: bytes) -> Pieces:
-    yield body
-
-
 @dataclass(frozen=True)
 class Route:
     """One endpoint. The content type is the one of its refusals, too; no methods means all."""
@@ -203,9 +202,4 @@ _EXACT = {
 
 
 def _find_route(path: str) -> Route | None:
-    route = _EXACT.get(path)
-    if route is None:
-        for prefix, candidate in _PREFIXES.items():
-            if path.startswith(prefix):
-                return candidate
-    return route
+    return _EXACT.get(path) or next((r for p, r in _PREFIXES.items() if path.startswith(p)), None)

@@ -163,10 +163,8 @@ class Session:
         self._probing = True
         try:
             cursor.execute(text)
-        except apsw.ExecTraceAbort:
-            pass  # as the tracer was told to
-        except apsw.BindingsError:
-            pass  # it wants arguments: it is prepared all the same
+        except (apsw.ExecTraceAbort, apsw.BindingsError):
+            pass  # the tracer has stopped it, or it wants arguments: it is prepared
         except apsw.InterruptError:
             raise self._interruption() from None  # a transaction goes on after a PrepareError
         except apsw.Error as exc:
@@ -267,10 +265,7 @@ class Session:
         if not description:
             cursor.close(True)
             return Rows()
-        if qualify:
-            names = [f"{c[3]}.{c[0]}" if c[3] else c[0] for c in description]
-        else:
-            names = [column[0] for column in description]
+        names = [f"{c[3]}.{c[0]}" if qualify and c[3] else c[0] for c in description]
         result = Rows(names, [(column[1] or "").lower() for column in description])
         size_before = self._result_size
         try:
@@ -352,16 +347,8 @@ class Session:
         self._description = cursor.description_full if self._qualify else cursor.get_description()
         return True
 
-    def _authorize(
-        self,
-        operation: int,
-        first: str | None,
-        second: str | None,
-        database: str | None,
-        _trigger: str | None,
-    ) -> int:
-        running = self._started and not self._scripting
-        allowed = is_allowed(operation, first, second, database, running=running)
+    def _authorize(self, operation: int, *names: str | None) -> int:
+        allowed = is_allowed(operation, *names[:3], running=self._started and not self._scripting)
         return apsw.SQLITE_OK if allowed else apsw.SQLITE_DENY
 
     def _failure(self, error: apsw.Error) -> Exception:

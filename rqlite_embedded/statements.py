@@ -6,12 +6,11 @@ from time import perf_counter
 from typing import TYPE_CHECKING
 
 from .body import BodyError, NoStatements, Statement, TooLarge, parse_body
-from .exchange import JSON, Outcome, Request, Response, error
+from .exchange import JSON, TEXT, Outcome, Request, Response, error
 from .execution import Call, CallError, Runner, run_executes, run_mixed, run_queries
 from .plans import is_plain
 from .queued import Entry
 from .results import (
-    EncodingError,
     Result,
     Shape,
     encode_response,
@@ -26,7 +25,7 @@ from .writer import Job
 if TYPE_CHECKING:
     from .service import Service
 
-_DEFAULT_SHAPE = Shape()
+_NOT_JSON = "json: error calling MarshalJSON for type *http.DBResults"
 NOT_UTF8 = "string field contains invalid UTF-8"
 
 
@@ -42,29 +41,20 @@ def execute(service: Service, request: Request) -> Outcome:
             request.body.decode()
     except UnicodeDecodeError:
         return Answer(service, request).failed(NOT_UTF8)
-    except BodyError as exc:
-        return error(400, str(exc))
     return _write(service, request, statements, run_executes)
 
 
 def query(service: Service, request: Request) -> Response:
     """GET and POST /db/query: reads."""
     service.counters.add("queries")
-    try:
-        statements = _statements(service, request)
-    except BodyError as exc:
-        return error(400, str(exc))
-    logged = _is_strong(service, request)
-    return _read(service, request, statements, logged=logged)
+    statements = _statements(service, request)
+    return _read(service, request, statements, logged=_is_strong(service, request))
 
 
 def request(service: Service, request: Request) -> Outcome:
     """POST /db/request: reads and writes in one list."""
     service.counters.add("requests")
-    try:
-        statements = parse_body(request.body, service.max_statements)
-    except BodyError as exc:
-        return error(400, str(exc))
+    statements = parse_body(request.body, service.max_statements)
     explains = "noparse" not in request.params
     is_read = service.database.is_read
     reads_only = all(not s.sql or is_read(s.sql, explains=explains) for s in statements)
@@ -76,15 +66,12 @@ def request(service: Service, request: Request) -> Outcome:
 def analyze(service: Service, request: Request) -> Response:
     """GET and POST /db/sql: nothing is ever rewritten here, so this only checks the syntax."""
     start = perf_counter()
-    try:
-        if request.method == "POST":
-            statements = parse_body(request.body, service.max_statements)
-        elif "q" in request.params:
-            statements = [Statement(request.params.get("q"))]
-        else:
-            return error(400, "query not specified")
-    except BodyError as exc:
-        return error(400, str(exc))
+    if request.method == "POST":
+        statements = parse_body(request.body, service.max_statements)
+    elif "q" in request.params:
+        statements = [Statement(request.params.get("q"))]
+    else:
+        return error(400, "query not specified")
     entries = ",".join([_analysis(service, statement.sql) for statement in statements])
     time = perf_counter() - start if request.params.timings else 0.0
     text = encode_response(f"[{entries}]", time=time)
@@ -124,7 +111,7 @@ def _call(service: Service, request: Request, statements: list[Statement]) -> Ca
         transaction=params.transaction,
         timed=params.timings,
         qualify="qualify_columns" in params,
-        shape=Shape(params.associative, params.blob_array),
+        shape=params.shape,
         returning="noparse" not in params,
         db_timeout=params.db_timeout,
         time_limit=service.time_limit,
@@ -136,7 +123,7 @@ def _read(
     service: Service, request: Request, statements: list[Statement], *, logged: bool
 ) -> Response:
     call = _call(service, request, statements)
-    answer = Answer(service, request, call.shape)
+    answer = Answer(service, request)
     database = service.database
     try:
         call.check()
@@ -149,7 +136,7 @@ def _read(
 
 def _write(service: Service, request: Request, statements: list[Statement], run: Runner) -> Outcome:
     call = _call(service, request, statements)
-    answer = Answer(service, request, call.shape)
+    answer = Answer(service, request)
     shareable = not call.db_timeout and all(is_plain(s.sql) for s in statements)
     return submit(service, answer, Job(call, run, shareable=shareable))
 
@@ -175,12 +162,12 @@ def _enqueue(service: Service, request: Request) -> Response:
         statements = parse_body(request.body, service.max_statements)
     except BodyError as exc:
         if isinstance(exc, TooLarge) or (isinstance(exc, NoStatements) and not wait):
-            return error(400, str(exc))
+            raise
         statements = []  # other bodies are accepted and dropped
     entry = Entry(statements, len(request.body) + sum(200 + 40 * len(s.args) for s in statements))
     answer = Answer(service, request)
     service.queue.put(entry)
-    if wait and not service.queue.wait(entry, request.params.timeout()):
+    if wait and not service.queue.wait(entry, request.params.duration("timeout", 30.0)):
         return error(408, "queue wait timeout")
     return answer.queued(entry.sequence_number)
 
@@ -188,19 +175,11 @@ def _enqueue(service: Service, request: Request) -> Response:
 class Answer:
     """Makes the response to one request from what its statements gave."""
 
-    def __init__(
-        self,
-        service: Service,
-        request: Request,
-        shape: Shape = _DEFAULT_SHAPE,
-        content_type: str = JSON,
-        *,
-        indexed: bool = True,
-    ) -> None:
-        self._params = request.params
-        self._shape = shape
-        self._content_type = content_type
-        self._indexed = indexed and request.params.raft_index
+    def __init__(self, service: Service, request: Request, *, script: bool = False) -> None:
+        self._params = params = request.params
+        self._shape = Shape() if script else params.shape
+        self._content_type = TEXT if script else JSON
+        self._indexed = params.raft_index and not script
         self._served_by = service.node.served_by
         self._start = perf_counter()
 
@@ -208,8 +187,8 @@ class Answer:
         """Results, statement by statement."""
         try:
             encoded = encode_results(results, self._shape)
-        except EncodingError as exc:
-            response = error(500, str(exc))
+        except OverflowError as exc:
+            response = error(500, f"{_NOT_JSON}: json: unsupported value: {exc}")
             response.headers.update(self._served_by)
             return response
         index = raft_index if self._indexed else 0
@@ -221,8 +200,7 @@ class Answer:
 
     def failed(self, message: str) -> Response:
         """A call that failed as a whole."""
-        text = encode_response(error=message, time=self._time())
-        return self._respond(text, {})
+        return self._respond(encode_response(error=message, time=self._time()), {})
 
     def queued(self, sequence_number: int) -> Response:
         """Statements that have been accepted for later."""

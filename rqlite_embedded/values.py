@@ -13,15 +13,8 @@ Row = Sequence[Value | memoryview]  # a memoryview is a text that is not decoded
 
 _DATES = frozenset(("date", "datetime", "timestamp"))
 _CONVERTED = _DATES | {"boolean"}
-_TEXT_TYPES = frozenset(("text", "json", ""))
-_TEXT_PREFIXES = (
-    "varchar",
-    "varying character",
-    "nchar",
-    "native character",
-    "nvarchar",
-    "clob",
-)
+_TEXT_TYPES = frozenset(("text", "json", ""))  # in these columns a BLOB is shown as text
+_TEXT_PREFIXES = ("varchar", "varying character", "nchar", "native character", "nvarchar", "clob")
 _INFERRED = {int: "integer", float: "real", str: "text", bytes: "blob", memoryview: "text"}
 _ZERO_TIME = "0001-01-01T00:00:00Z"
 _MILLISECONDS = 10**12
@@ -38,8 +31,7 @@ class ValueConversionError(Exception):
 
 def _one_mark_per_byte(error: UnicodeError) -> tuple[str, int]:
     # Python's own "replace" merges the bytes of a truncated sequence into one mark.
-    if not isinstance(error, UnicodeDecodeError):
-        raise error
+    assert isinstance(error, UnicodeDecodeError)
     return "\ufffd", error.start + 1
 
 
@@ -49,11 +41,6 @@ codecs.register_error("rqlite_embedded.replace", _one_mark_per_byte)
 def replace_invalid_utf8(data: bytes) -> str:
     """``data`` as text, U+FFFD for each byte that is not UTF-8."""
     return data.decode("utf-8", "rqlite_embedded.replace")
-
-
-def is_text_type(declared: str) -> bool:
-    """Whether a BLOB in a column of this (lower-case) type is shown as text."""
-    return declared in _TEXT_TYPES or declared.startswith(_TEXT_PREFIXES)
 
 
 def convert_rows(rows: list[Row], types: list[str], *, first: bool = True) -> list[Row]:
@@ -81,7 +68,9 @@ def _convert_row(row: Row, types: list[str], dates: list[int]) -> Row:
     for i in dates:
         converted[i] = _convert_declared(row[i], types[i])
     for i, value in enumerate(converted):
-        if type(value) is bytes and is_text_type(types[i]):
+        if type(value) is bytes and (
+            types[i] in _TEXT_TYPES or types[i].startswith(_TEXT_PREFIXES)
+        ):
             converted[i] = memoryview(value)
     return converted
 

@@ -68,10 +68,6 @@ class Job:
             self.error = str(exc)
 
 
-class _NotTogether(Exception):
-    """These calls must run one by one."""
-
-
 class Writer:
     """Runs jobs in the order of their arrival. Thread safe."""
 
@@ -155,13 +151,11 @@ class Writer:
 
     def reopen(self) -> None:
         """Start again with a fresh connection: whatever clients have set in the old one is gone."""
-        self._turn.acquire()
-        try:
-            self._session.close()
-            self._session = self._open_session()
-            self._schema_changed()
-        finally:
-            self._end_turn()
+        self.exclusively(self._replace)
+
+    def _replace(self, old: Session) -> None:
+        old.close()
+        self._session = self._open_session()
 
     def close(self, patience: float) -> bool:
         """Close the connection once what runs has finished; return whether it was closed.
@@ -224,15 +218,16 @@ class Writer:
             for job in filter(Job.begin, jobs):
                 job.run(session, NESTED)
                 if not session.in_transaction or _owes_parents(session):
-                    raise _NotTogether
-            session.limit()
-            session.control("COMMIT")
+                    break
+            else:
+                session.limit()
+                session.control("COMMIT")
+                return True
         except Exception as exc:
-            if not isinstance(exc, (_NotTogether, StatementError)):
+            if not isinstance(exc, StatementError):
                 logger.exception("writes failed")
-            session.roll_back()
-            return False
-        return True
+        session.roll_back()
+        return False
 
 
 def _gives_up(call: Call, start: float) -> bool:
