@@ -27,7 +27,8 @@ def main(words: list[str] | None = None) -> int:
     """Serve until SIGTERM or SIGINT (Ctrl+C); return the exit status."""
     path, options = parse(sys.argv[1:] if words is None else words)
     stop = threading.Event()
-    _tune_process()
+    if words is None:  # this is the program, not a call from another one
+        _tune_process()
     try:
         with EmbeddedServer(path, options) as server:
             for number in (signal.SIGTERM, signal.SIGINT):

@@ -67,10 +67,10 @@ class HttpServer:
         self._listener = _listen(host, port)
         self._listener.settimeout(_CHECK)
         self._tls = tls
-        self._workers = Workers()
-        threading.Thread(target=self._accept, name="rqlite-accept", daemon=True).start()
-        number: int = self._listener.getsockname()[1]
-        return number
+        self.workers = Workers()
+        self._acceptor = threading.Thread(target=self._accept, name="rqlite-accept", daemon=True)
+        self._acceptor.start()
+        return int(self._listener.getsockname()[1])
 
     def stop(self) -> None:
         """Let short requests finish, interrupt long ones, close the connections.
@@ -85,6 +85,7 @@ class HttpServer:
         with suppress(OSError):  # not all systems shut down a listening socket
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
+        self._acceptor.join(_GRACE)
         for connection in list(self._connections):
             if not connection.busy:
                 connection.abort(socket.SHUT_RD)
@@ -94,7 +95,7 @@ class HttpServer:
         self._wait()
         for connection in list(self._connections):
             connection.abort()
-        self._workers.close()
+        self.workers.close()
 
     def leave_to_parent(self) -> None:
         """Close the sockets in a forked process: the parent's clients must notice when it ends."""
@@ -148,7 +149,7 @@ class HttpServer:
             return
         connection = Connection(self, client, self._tls)
         self._connections.add(connection)
-        self._workers.add(client, connection.run())
+        self.workers.add(client, connection.run())
 
     def _make_room(self) -> bool:
         """Close the connection that has waited longest: silent clients lock nobody out.
@@ -200,6 +201,7 @@ class Connection:
         """Close now: the task stops waiting for the client."""
         with suppress(OSError):  # the client was faster
             socket.socket.shutdown(self._socket, side)
+        self._server.workers.add(self._socket, None)  # not all systems tell a poll of this
 
     def is_gone(self) -> bool:
         """Return whether the client has closed, or the server wants to."""
@@ -375,14 +377,19 @@ class Connection:
         if isinstance(outcome, Request):
             # Only now: a client that does not read its refusals must not keep its place.
             self.since, self.busy, self.deadline = monotonic(), True, inf
-            yield None  # each step is faster if it is done for all clients in a row
+            yield from self._pause()
             outcome = yield from self._work(outcome, message)
             if self._server.interrupting:
                 return False  # the client must not take this for an error of its statement
-            yield None
+            yield from self._pause()
         keep_alive = self._answer(message, outcome)
         self.since, self.busy = monotonic(), False
         return keep_alive
+
+    def _pause(self) -> list[None]:
+        """Let others catch up: a step is faster if it is done for all clients in a row."""
+        # Many requests in one packet must count as one long task, or nobody would poll.
+        return [] if self._complete else [None]
 
     def _answer(self, message: Message, response: Response) -> bool:
         keep_alive = message.keep_alive and not self._server.stopping
@@ -412,7 +419,7 @@ class Connection:
             if request.upload is None:
                 outcome = service.respond(request)
                 if callable(outcome):
-                    yield None  # the writes of other clients join this one, and share its commit
+                    yield from self._pause()  # other writes join this one, and share its commit
                 return complete(outcome)
             request.upload.seek(0)
             if service.takes_files(request):

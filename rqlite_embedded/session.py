@@ -71,7 +71,7 @@ class Session:
         self._scripting = False
         self._empty = False
         self._first = True
-        self._qualify = False
+        self._qualify = self._readonly = False
         self._description: Sequence[Sequence[Any]] = ()
         self._limiting = threading.Lock()
         self._is_stopped = False
@@ -140,7 +140,8 @@ class Session:
             raise TimedOut
 
     def _check_interrupt(self) -> None:
-        if self._is_stopped:
+        # A write has to fail in SQLite, which then undoes it.
+        if self._is_stopped and self._readonly:
             raise self._interruption()
 
     def _interruption(self) -> Exception:
@@ -259,7 +260,7 @@ class Session:
         return Change(self.connection.last_insert_rowid(), self.connection.changes())
 
     def _rows(self, plan: Plan, values: Sequence[Value], qualify: bool) -> Rows:
-        self._qualify = qualify
+        self._qualify, self._readonly = qualify, plan.readonly
         cursor = self._start(plan, values)
         description = self._description
         if not description:

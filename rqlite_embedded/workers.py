@@ -27,7 +27,7 @@ class Workers:
 
     def __init__(self) -> None:
         self._ready: deque[Task] = deque()
-        self._arrivals: deque[tuple[socket.socket, Task]] = deque()
+        self._arrivals: deque[tuple[int, Task | None]] = deque()
         self._polling = threading.Lock()  # guards the selector; never held while a task runs
         # Unlike epoll and kqueue, these two need no system call to add or remove a socket.
         self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
@@ -39,9 +39,9 @@ class Workers:
         self._progress = self._closed = False
         threading.Thread(target=self._watch, name="rqlite-watch", daemon=True).start()
 
-    def add(self, client: socket.socket, task: Task) -> None:
-        """Go on with a task when its socket has input or is shut down."""
-        self._arrivals.append((client, task))
+    def add(self, client: socket.socket, task: Task | None) -> None:
+        """Go on with a task when its socket has input. None: go on now with the one that waits for it."""
+        self._arrivals.append((client.fileno(), task))
         if self._polling.locked():
             with suppress(OSError):  # full or closed: the poll ends anyway
                 self._wake_out.send(b"!")
@@ -49,10 +49,10 @@ class Workers:
     def close(self) -> None:
         """Drop the tasks that wait, and let all threads end."""
         self._closed = True
-        self._wake_out.close()
-        with self._polling:
+        with suppress(OSError):  # to close is not enough: a forked process may have the socket too
+            self._wake_out.shutdown(socket.SHUT_WR)
+        with self._polling, self._wake_in, self._wake_out:
             self._selector.close()
-            self._wake_in.close()
         self._active.set()
 
     def _work(self) -> None:
@@ -66,8 +66,8 @@ class Workers:
                     self._poll()
                 finally:
                     self._polling.release()
-                if not self._active.is_set():
-                    self._active.set()
+                    if not self._active.is_set():
+                        self._active.set()
             else:
                 self._idle.append(wakeup)
                 wakeup.acquire(blocking=not self._closed)
@@ -87,9 +87,12 @@ class Workers:
     def _poll(self) -> None:
         while not self._ready and not self._closed:
             while self._arrivals:
-                client, task = self._arrivals.popleft()
-                self._selector.register(client.fileno(), selectors.EVENT_READ, task)
-            for key, _ in self._selector.select():
+                number, task = self._arrivals.popleft()
+                if task is not None:
+                    self._selector.register(number, selectors.EVENT_READ, task)
+                elif number >= 0 and number in self._selector.get_map():
+                    self._ready.append(self._selector.unregister(number).data)
+            for key, _ in self._selector.select(0 if self._ready else None):
                 if key.data is None:
                     self._wake_in.recv(4096)
                 else:

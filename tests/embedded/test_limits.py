@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import json
 import socket
+import threading
 import time
+from math import inf
 from tempfile import TemporaryFile
 from unittest.mock import Mock
 
 import apsw
 import pytest
 
-from rqlite_embedded import EmbeddedServer, Options, extensions, open_database
+from rqlite_embedded import EmbeddedServer, Options, extensions, open_database, queued
 from rqlite_embedded import server as server_module
-from rqlite_embedded.body import Statement
-from rqlite_embedded.execution import ALONE, Call, run_mixed
+from rqlite_embedded.body import BodyError, Statement, parse_body
+from rqlite_embedded.execution import ALONE, Call, CallError, run_mixed
 from rqlite_embedded.queued import Settings
 from rqlite_embedded.session import Session, TimedOut
 from tests.embedded.asking import Ask, in_process, over_http
@@ -260,3 +262,96 @@ def test_a_long_list_is_refused_at_its_first_bad_item(local: Ask) -> None:
 def test_a_long_list_is_read_as_a_short_one(local: Ask, rest: str) -> None:
     short, long = (local("POST", "/db/query", f"[{' ' * n}{rest}".encode()) for n in (0, 100_000))
     assert long == short
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "((a{60}){60}){60}",
+        "(a{400}[(]){400,}",
+        r"(a{400}\(){400}",
+        "(a{400})(?#(){400}",
+        "(a{400})(?i){400}",
+        "(a{400}[[:alpha:](]){400}",
+        "(?x)(a{4 00}) {4 00}",
+        "(" * 17 + "a" + ")+" * 17,
+    ],
+)
+def test_a_regular_expression_has_a_limit_of_size(pattern: str) -> None:
+    usual = r"(?i)^(\w{8}(-\w{4}){3}-\w{12}|(\d{1,3}\.){3}\d{1,3}|.{1,100000})$"
+    with open_database(extensions=True) as handler:
+        reply = in_process(handler).query(*(["SELECT 'a' REGEXP ?", p] for p in (pattern, usual)))
+    assert reply.results[0] == {"error": "invalid regular expression: too large"}
+    assert reply.results[1]["values"] == [[1]]
+
+
+def test_a_search_ends_after_an_interrupt() -> None:
+    with pytest.raises(apsw.InterruptError):
+        extensions._regexp(Mock(is_interrupted=True), "^(a|a)*$", "a" * 50 + "!")
+
+
+def test_a_statement_has_a_limit_of_arguments(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 10)
+    with EmbeddedServer() as server, PlainClient(server.url) as client:
+        ask, many = over_http(client), [7] * 100_000
+        assert ask.query(["SELECT length(?)", many]).values == [[100_000]]
+        for q in ("", "queue"):
+            refusal = ask.execute(["SELECT 1", *many], q=q).refusal
+            assert refusal == (400, "too many arguments in one statement\n")
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        *('1, null ,"]"', "[], [ 1 , 2 ]", '{ "a" : [1], "b":2.5}, {}', "[1,2.5]", "[-1]", "[[1]]"),
+        *("", "1 2", "1:2", "[1,]", "[,1]", "[1}", "{1:2}", '{"a"}', '{"a",1}', "[", "NaN"),
+    ],
+)
+def test_a_long_statement_is_read_as_a_short_one(rest: str) -> None:
+    def parse(limit: float) -> object:
+        try:
+            return parse_body(f'[["a",{" " * 200_000}{rest}], "b"]'.encode(), limit)
+        except BodyError as exc:
+            return str(exc)
+
+    assert parse(100) == parse(inf)
+
+
+def test_a_load_has_a_time_limit(local: Ask) -> None:
+    local.execute("CREATE TABLE t AS " + ENDLESS.replace("count(*)", "x") + " LIMIT 5000")
+    with EmbeddedServer(None, Options(time_limit=-1)) as server, PlainClient(server.url) as client:
+        ask = over_http(client)
+        assert ask("POST", "/db/load", b"SELECT 1").json["error"] == "context deadline exceeded"
+        assert b"-time-limit" in ask("POST", "/db/load", local("GET", "/db/backup").body).body
+
+
+def test_the_queue_has_a_limit_of_size() -> None:
+    write = Mock()
+    queue = queued.WriteQueue(Settings(timeout=3600), write)
+    queue.put(queued.Entry([Statement("large")], queued._MAX_SIZE))
+    queue.put(queued.Entry([Statement("small")], 1))
+    write.assert_called_once_with([Statement("large")])
+    queue.close(-1)
+
+
+def test_a_snapshot_does_not_wait_if_its_client_has_left(
+    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer
+) -> None:
+    monkeypatch.setattr("rqlite_embedded.writer._CHECK", 0.001)
+    assert served._running is not None
+    database = served._running[1].database
+    with pytest.raises(CallError, match="busy"):
+        database.writer.exclusively(lambda _: database.checkpoint(Call([], is_gone=lambda: True)))
+
+
+def test_a_long_blob_as_text_keeps_its_characters(remote: Ask) -> None:
+    text = "a" + "€" * 50_000
+    reply = remote.query(["SELECT CAST(? || x'e282' AS BLOB)", text])
+    assert reply.values == [[text + "\ufffd\ufffd"]]
+
+
+def test_a_server_leaves_no_threads() -> None:
+    before = set(threading.enumerate())
+    with EmbeddedServer() as server, PlainClient(server.url) as client:
+        over_http(client).query(ENDLESS, q=SOON)
+    wait_until(lambda: set(threading.enumerate()) <= before)
