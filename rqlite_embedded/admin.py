@@ -42,7 +42,7 @@ def status(service: Service, request: Request) -> Response:
 
 def nodes(service: Service, request: Request) -> Response:
     """GET /nodes, in both forms."""
-    node = service.node.describe(_contact(service))
+    node = _describe(service)
     if request.params.get("ver") == "2":
         return _json(request, {"nodes": [node]})
     return _json(request, {service.node.node_id: node})
@@ -51,7 +51,7 @@ def nodes(service: Service, request: Request) -> Response:
 def leader(service: Service, request: Request) -> Response:
     """GET and POST /leader: this node leads, and there is none to hand over to."""
     if request.method == "GET":
-        return _json(request, service.node.describe(_contact(service)))
+        return _json(request, _describe(service))
     if request.headers.get("content-type") == "application/json" and request.body:
         try:
             node_id = _wanted_leader(request.body)
@@ -102,8 +102,7 @@ def snapshot(service: Service, request: Request) -> Response:
 
 def reap(service: Service, request: Request) -> Response:
     """POST /reap: there are no snapshots that could pile up."""
-    body = b'{"snapshots_reaped":0,"wals_checkpointed":0}\n'
-    return Response(200, JSON, body)
+    return Response(200, JSON, b'{"snapshots_reaped":0,"wals_checkpointed":0}\n')
 
 
 def variables(service: Service, request: Request) -> Response:
@@ -168,11 +167,11 @@ def _replace(service: Service, request: Request, success: Response) -> Response:
     return success
 
 
-def _contact(service: Service) -> float:
-    """How long it took to reach the only node: its own database."""
+def _describe(service: Service) -> dict[str, Any]:
+    """Return the only node, with the time that it took to reach its database."""
     start = perf_counter()
     with service.database.reader():
-        return perf_counter() - start
+        return service.node.describe(perf_counter() - start)
 
 
 def _json(request: Request, document: Any) -> Response:

@@ -91,7 +91,7 @@ def replace(database: Database, data: Iterable[bytes], time_limit: float) -> Non
 
 
 def dump(session: Session, tables: list[str]) -> Iterator[str]:
-    """The database as SQL text, by lines; ``tables`` limits the tables, not indexes, triggers and views."""
+    """The database as SQL text, in parts; ``tables`` limits the tables, not indexes, triggers and views."""
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
     connection.execute("BEGIN")
@@ -115,11 +115,28 @@ def dump(session: Session, tables: list[str]) -> Iterator[str]:
 
 
 def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
-    name = '"' + table.replace('"', '""') + '"'
-    columns = [row[1] for row in connection.execute(f"PRAGMA table_info({name})")]
-    values = "||','||".join('quote("' + column.replace('"', '""') + '")' for column in columns)
-    rows = connection.execute(f"SELECT {values} FROM {name}")
-    return (f"INSERT INTO {name} VALUES({row[0]});\n" for row in rows)
+    name = _quote(table)
+    columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({name})")]
+    values = ",".join(f"iif(typeof({c})='blob', {c}, quote({c}))" for c in columns)
+    rows: Iterable[Any] = connection.execute(f"SELECT {values} FROM {name}")
+    for row in rows:
+        line = f"INSERT INTO {name} VALUES("
+        for value in row:
+            if type(value) is str and len(value) < _PIECE:
+                line += value + ","
+                continue
+            # To copy a long value at a stretch would stop all other threads.
+            is_blob = type(value) is bytes
+            yield line + "X'" if is_blob else line
+            for start in range(0, len(value), _PIECE):
+                part = value[start : start + _PIECE]
+                yield part.hex().upper() if is_blob else part
+            line = "'," if is_blob else ","
+        yield line[:-1] + ");\n"
+
+
+def _quote(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
 
 
 def _vacuum(database: Database, path: str) -> None:

@@ -78,5 +78,4 @@ def complete(outcome: Outcome) -> Response:
 
 def error(status: int, message: str) -> Response:
     """Return an error as plain text."""
-    headers = {"X-Content-Type-Options": "nosniff"}
-    return Response(status, TEXT, f"{message}\n".encode(), headers)
+    return Response(status, TEXT, f"{message}\n".encode(), {"X-Content-Type-Options": "nosniff"})

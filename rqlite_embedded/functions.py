@@ -14,11 +14,7 @@ _UNARY = (
     "median radians sin sinh sqrt tan tanh trunc"
 )
 _BINARY = "atan2 log mod percentile percentile_cont percentile_disc pow power"
-_ABSENT = (
-    *((name, 1) for name in _UNARY.split()),
-    *((name, 2) for name in _BINARY.split()),
-    ("pi", 0),
-)
+_ABSENT = [(name, n) for n, names in enumerate(("pi", _UNARY, _BINARY)) for name in names.split()]
 _NAMES = frozenset(name for name, _ in _ABSENT)
 _HIDDEN = re.compile(r"wrong number of arguments to function (\w+)\(\)")
 
@@ -29,7 +25,7 @@ def hide_functions(connection: apsw.Connection) -> None:
         connection.create_scalar_function(name, None, count)
 
 
-def error_text(error: apsw.Error) -> str:
+def error_text(error: Exception) -> str:
     """The text of an error, as if hidden functions had never been there."""
     text = str(error)
     match = _HIDDEN.fullmatch(text)

@@ -181,10 +181,7 @@ class Session:
         return plan
 
     def query(self, statement: Statement, *, qualify: bool = False) -> Rows:
-        """Run the last statement of the text and give its rows.
-
-        Raises StatementError, TimedOut.
-        """
+        """Run the last statement of the text and give its rows. Raises StatementError, TimedOut."""
         for plan, offset in self._parts(statement):
             _demand_arguments(plan, statement, offset, len(statement.args) - offset)
             if not plan.tail and not plan.empty:
@@ -288,9 +285,7 @@ class Session:
                 result.values = convert_rows(list(cursor), result.types)
             else:
                 self._fetch_some(cursor, result)
-        except ValueConversionError as exc:
-            raise StatementError(str(exc)) from None
-        except apsw.Error as exc:
+        except (ValueConversionError, apsw.Error) as exc:
             raise self._failure(exc) from None
 
     def _fetch_some(self, cursor: Iterable[Row], result: Rows) -> None:
@@ -352,7 +347,7 @@ class Session:
         allowed = is_allowed(operation, *names[:3], running=self._started and not self._scripting)
         return apsw.SQLITE_OK if allowed else apsw.SQLITE_DENY
 
-    def _failure(self, error: apsw.Error) -> Exception:
+    def _failure(self, error: Exception) -> Exception:
         if isinstance(error, apsw.InterruptError):
             return self._interruption()
         if isinstance(error, apsw.ReadOnlyError):

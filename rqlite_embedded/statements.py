@@ -80,11 +80,8 @@ def analyze(service: Service, request: Request) -> Response:
 
 def _analysis(service: Service, sql: str) -> str:
     problem = service.database.syntax_error(sql)
-    member = "error" if problem else "rewritten"
-    members = f'"original":{encode_string(sql)}'
-    if problem or sql:
-        members += f',"{member}":{encode_string(problem or sql)}'
-    return "{" + members + "}"
+    rest = f',"{"error" if problem else "rewritten"}":{encode_string(problem or sql)}'
+    return f'{{"original":{encode_string(sql)}{rest if sql else ""}}}'
 
 
 def _statements(service: Service, request: Request) -> list[Statement]:

@@ -137,7 +137,6 @@ def _http(service: Service) -> dict[str, Any]:
 def _store(service: Service) -> dict[str, Any]:
     node, database = service.node, service.database
     index = database.index
-    member = {"addr": node.raft_addr, "node_id": node.node_id}
     return {
         "addr": node.raft_addr,
         "apply_timeout": "10s",
@@ -145,7 +144,7 @@ def _store(service: Service) -> dict[str, Any]:
         "db_conf": {"fk_constraints": database.fk},
         "dir": os.path.dirname(database.path),
         "fsm_index": index,
-        "leader": member,
+        "leader": {"addr": node.raft_addr, "node_id": node.node_id},
         "node_id": node.node_id,
         "nodes": [{"id": node.node_id, "addr": node.raft_addr, "suffrage": "voter"}],
         "open": {},

@@ -60,11 +60,10 @@ class Job:
 
     def run(self, session: Session, bracket: Bracket) -> None:
         """Fill in the outcome."""
-        self.error = ""
+        self.results, self.error = [], ""
         try:
             self.results = self._run(session, self.call, bracket)
         except CallError as exc:
-            self.results = []
             self.error = str(exc)
 
 

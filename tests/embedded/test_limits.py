@@ -355,3 +355,14 @@ def test_a_server_leaves_no_threads() -> None:
     with EmbeddedServer() as server, PlainClient(server.url) as client:
         over_http(client).query(ENDLESS, q=SOON)
     wait_until(lambda: set(threading.enumerate()) <= before)
+
+
+def test_a_dump_sends_long_values_in_pieces(local: Ask) -> None:
+    values = "randomblob(500000) a, hex(randomblob(250000)) || '''' b, 1.5 c, NULL d, x'' e"
+    with open_database() as handler:
+        in_process(handler).execute(f"CREATE TABLE t AS SELECT {values}")
+        pieces = list(handler.stream("GET", "/db/backup?fmt=sql", {}, b"")[2])
+        assert max(map(len, pieces)) < 200_000
+        local("POST", "/db/load", b"".join(pieces))
+        query = "SELECT quote(a), b, c, d, quote(e) FROM t"
+        assert local.query(query).values == in_process(handler).query(query).values
