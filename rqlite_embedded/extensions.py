@@ -17,6 +17,7 @@ import regex
 _HASHES = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 _PATIENCE = 5.0  # seconds; some patterns take for ever
 _LARGEST = 50_000  # items of a compiled pattern, some 250 bytes each
+_LONGEST = 500  # characters; preparing a search takes cubic time, and stops all threads
 _TOKEN = re.compile(
     r"\\.|\[\^?\]?(?:\\.|[^]\\])*+\]?|\{(?=[0-9,])([0-9]*+),?[0-9]*+\}|.", re.DOTALL
 )
@@ -48,7 +49,7 @@ def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
 @lru_cache(maxsize=8)
 def _compile(pattern: str) -> Any:
     try:
-        if len(pattern) > _LARGEST or _size(pattern) > _LARGEST:
+        if len(pattern) > _LONGEST or _size(pattern) > _LARGEST:
             raise ValueError("too large")
         return regex.compile(pattern, cache_pattern=False)
     except (regex.error, ValueError, RecursionError) as error:

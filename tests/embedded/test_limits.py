@@ -268,6 +268,7 @@ def test_a_long_list_is_read_as_a_short_one(local: Ask, rest: str) -> None:
     "pattern",
     [
         "((a{60}){60}){60}",
+        pytest.param("a" * 600, id="long"),
         "(a{400}[(]){400,}",
         r"(a{400}\(){400}",
         "(a{400})(?#(){400}",
