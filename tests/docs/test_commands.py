@@ -71,6 +71,7 @@ OTHER_BLOCKS = [
     ("local-reads.md", "yaml", "not run: needs Kubernetes"),
     ("logs-and-traces.md", "text", "not run: an example of a log"),
     ("replicas.md", "text", "not run: an example of a report"),
+    ("replicas.md", "text", "not run: one line of a report"),
     ("three-nodes.md", "ini", "test_cluster_pages.py"),
     ("three-nodes.md", "text", "not run: an example of output"),
     ("tls-and-users.md", "json", "test_cluster_pages.py"),
