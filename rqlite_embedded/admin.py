@@ -84,11 +84,9 @@ def remove(service: Service, request: Request) -> Response:
         wanted = json.loads(request.body)
     except ValueError:
         return Response(400)
-    if not isinstance(wanted, dict) or list(wanted) != ["id"]:
-        return Response(400)
-    if not isinstance(wanted["id"], (str, type(None))):
-        return Response(400)
-    return Response(200, "", b"", service.node.served_by)
+    if isinstance(wanted, dict) and list(wanted) == ["id"] and isinstance(wanted["id"], str | None):
+        return Response(200, "", b"", service.node.served_by)
+    return Response(400)
 
 
 def snapshot(service: Service, request: Request) -> Response:

@@ -7,7 +7,7 @@ import gc
 import signal
 import sys
 import threading
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser
 from contextlib import suppress
 
 import apsw
@@ -69,13 +69,9 @@ def parse(words: list[str]) -> tuple[str, Options]:
     flags = parser.parse_args(words)
     if bool(flags.http_cert) != bool(flags.http_key):
         parser.error("-http-cert and -http-key go together")
-    return flags.data_dir, _options(flags)
-
-
-def _options(flags: Namespace) -> Options:
     host, port = flags.http_addr
     tls = TLS(flags.http_cert, flags.http_key, flags.http_ca_cert, flags.http_verify_client)
-    return Options(
+    return flags.data_dir, Options(
         host=host,
         port=port,
         advertised=flags.http_adv_addr,

@@ -213,9 +213,7 @@ class Database:
         return self._session(connection, {})
 
     def _open_reader(self) -> Session:
-        connection = apsw.Connection(
-            self.path, flags=apsw.SQLITE_OPEN_READONLY, statementcachesize=0
-        )
+        connection = apsw.Connection(self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=0)
         connection.set_busy_timeout(5_000)
         connection.execute("PRAGMA query_only=ON")
         connection.execute("PRAGMA synchronous=OFF")  # what clients expect to see

@@ -283,13 +283,10 @@ class Connection:
         if "upgrade" not in message.headers:  # CONNECT
             self._refuse(400, _REASONS[400])
             return
-        kept = {
-            name: value
-            for name, value in message.headers.items()
-            if name not in ("upgrade", "connection", "expect")
-        }
+        for name in ("upgrade", "connection", "expect"):
+            message.headers.pop(name, None)
         lines = [f"{message.method} {message.target.decode('latin-1')} HTTP/1.1"]
-        lines += [f"{name}: {value}" for name, value in kept.items()]
+        lines += [f"{name}: {value}" for name, value in message.headers.items()]
         self._parser = httptools.HttpRequestParser(self)
         self._feed("\r\n".join([*lines, "", ""]).encode("latin-1") + rest)
 

@@ -114,9 +114,7 @@ def encode_results(results: Sequence[Result], shape: Shape) -> str:
 
     Raises OverflowError for an infinite number.
     """
-    return (
-        "[" + ",".join(["{" + ",".join(_members(result, shape)) + "}" for result in results]) + "]"
-    )
+    return "[" + ",".join(["{" + ",".join(_members(each, shape)) + "}" for each in results]) + "]"
 
 
 def encode_response(

@@ -13,7 +13,7 @@ Row = Sequence[Value | memoryview]  # a memoryview is a text that is not decoded
 
 _DATES = frozenset(("date", "datetime", "timestamp"))
 _CONVERTED = _DATES | {"boolean"}
-_TEXT_TYPES = frozenset(("text", "json", ""))  # in these columns a BLOB is shown as text
+_TEXTS = frozenset(("text", "json", ""))  # in these columns a BLOB is shown as text
 _TEXT_PREFIXES = ("varchar", "varying character", "nchar", "native character", "nvarchar", "clob")
 _INFERRED = {int: "integer", float: "real", str: "text", bytes: "blob", memoryview: "text"}
 _ZERO_TIME = "0001-01-01T00:00:00Z"
@@ -68,9 +68,7 @@ def _convert_row(row: Row, types: list[str], dates: list[int]) -> Row:
     for i in dates:
         converted[i] = _convert_declared(row[i], types[i])
     for i, value in enumerate(converted):
-        if type(value) is bytes and (
-            types[i] in _TEXT_TYPES or types[i].startswith(_TEXT_PREFIXES)
-        ):
+        if type(value) is bytes and (types[i] in _TEXTS or types[i].startswith(_TEXT_PREFIXES)):
             converted[i] = memoryview(value)
     return converted
 
