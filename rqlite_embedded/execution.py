@@ -104,6 +104,8 @@ def _run_list(session: Session, call: Call, bracket: Bracket, mode: _Mode) -> li
     for statement in call.statements:
         if not statement.sql:
             continue
+        if bracket is NESTED and not session.in_transaction:
+            return results  # the writer runs the list again: the rest would be applied twice
         try:
             results.append(_run(session, statement, call, mode))
         except PrepareError as exc:

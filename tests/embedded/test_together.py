@@ -230,3 +230,11 @@ def test_what_follows_a_client_that_is_gone_is_not_interrupted(crowd: Crowd) -> 
         session.check_limit()
 
     crowd.database.writer.exclusively(look)
+
+
+@pytest.mark.parametrize("endpoint", ["/db/execute", "/db/request"])
+def test_a_write_after_a_rollback_is_applied_once(crowd: Crowd, endpoint: str) -> None:
+    statements = ["INSERT OR ROLLBACK INTO t(a) VALUES (1)", "INSERT INTO p DEFAULT VALUES"]
+    replies = crowd.send(insert(1), (endpoint, statements))
+    assert errors(replies) == [None, "UNIQUE constraint failed: t.a"]
+    assert crowd.ask.column("SELECT id FROM p") == [1]
