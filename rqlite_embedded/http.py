@@ -91,7 +91,6 @@ class HttpServer:
                 connection.abort(socket.SHUT_RD)
         self._wait()
         self.interrupting = True
-        self.service.database.stop_late()
         self._wait()
         for connection in list(self._connections):
             connection.abort()
@@ -120,7 +119,8 @@ class HttpServer:
         """Wait for the requests that run, but not for ever."""
         end = monotonic() + _GRACE
         for connection in list(self._connections):
-            connection.ended.wait(max(0.0, end - monotonic()))
+            while monotonic() < end and not connection.ended.wait(0.005):
+                self.service.database.stop_late()  # each interrupt lets another write begin
 
     def _accept(self) -> None:
         looked = monotonic()

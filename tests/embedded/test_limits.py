@@ -6,7 +6,10 @@ import json
 import socket
 import threading
 import time
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from math import inf
+from pathlib import Path
 from tempfile import TemporaryFile
 from unittest.mock import Mock
 
@@ -367,3 +370,19 @@ def test_a_dump_sends_long_values_in_pieces(local: Ask) -> None:
         local("POST", "/db/load", b"".join(pieces))
         query = "SELECT quote(a), b, c, d, quote(e) FROM t"
         assert local.query(query).values == in_process(handler).query(query).values
+
+
+def test_a_stop_interrupts_the_writes_that_wait_too(tmp_path: Path) -> None:
+    with EmbeddedServer(tmp_path) as server, ExitStack() as stack:
+        assert server._running is not None
+        writer = server._running[1].database.writer
+
+        def send(_: Session) -> None:
+            for _number in range(3):
+                client = stack.enter_context(closing(HTTPConnection("127.0.0.1", server.port)))
+                client.request("POST", "/db/execute", json.dumps([ENDLESS]))
+            wait_until(lambda: writer.waiting == 3)
+
+        writer.exclusively(send)
+        server.stop()
+    EmbeddedServer(tmp_path).start().stop()
