@@ -96,8 +96,9 @@ class Handler:
     def close(self) -> None:
         """Close the database. A second call does nothing."""
         self._closed = True
-        self.stop_sharing()
-        self._service.close()
+        if self not in _inherited:
+            self.stop_sharing()
+            self._service.close()
 
     def __enter__(self) -> Handler:
         return self

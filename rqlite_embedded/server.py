@@ -118,12 +118,12 @@ class EmbeddedServer:
             raise
         node.listens_at(_address(options.host, self.port), options.advertised)
         database.announce(self.url)
-        self._running = server, service
+        self._running, self._pid = (server, service), os.getpid()
         return self
 
     def stop(self) -> None:
-        """Finish what runs, close the database. A second call does nothing."""
-        if self._running is not None:
+        """Finish what runs, close the database. A second call, or one in a forked process, does nothing."""
+        if self._running is not None and self._pid == os.getpid():
             (server, service), self._running = self._running, None
             server.stop()
             service.close(_PATIENCE)

@@ -159,3 +159,21 @@ def test_a_port_that_is_taken(served: EmbeddedServer) -> None:
     except OSError:
         return
     raise AssertionError("two servers on one port")
+
+
+FORK = """
+import os, signal, sys, pyrqlite
+from rqlite_embedded import EmbeddedServer, open_database
+with open_database("app.db"), EmbeddedServer() as server:
+    if not os.fork():
+        signal.alarm(10)
+        sys.exit()
+    assert os.wait()[1] == 0
+    for address in ("file:app.db", server.url):
+        pyrqlite.connect(address, autocommit=True).execute("CREATE TABLE t (a)")
+"""
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs fork")
+def test_a_forked_process_does_not_stop_the_servers_of_its_parent(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-c", FORK], cwd=tmp_path, check=True, timeout=30)
