@@ -6,7 +6,7 @@ import os
 import tempfile
 import zlib
 from collections.abc import Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from time import monotonic
 from typing import Any, BinaryIO
 
@@ -21,6 +21,7 @@ _MAGIC = b"SQLite format"
 _WAL, _DELETE = b"\x02\x02", b"\x01\x01"
 _MODE_OFFSET = 18
 _PIECE = 1 << 16
+_HEX_TEXT = "iif({0} GLOB '*[^ -~]*', 'CAST(X''' || hex({0}) || ''' AS TEXT)', quote({0}))"
 
 
 class InvalidDatabase(ValueError):
@@ -117,9 +118,7 @@ def dump(session: Session, tables: list[str]) -> Iterator[str]:
 def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
     name = _quote(table)
     columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({name})")]
-    values = ",".join(f"iif(typeof({c})='blob', {c}, quote({c}))" for c in columns)
-    rows: Iterable[Any] = connection.execute(f"SELECT {values} FROM {name}")
-    for row in rows:
+    for row in _literals(connection, name, columns):
         line = f"INSERT INTO {name} VALUES("
         for value in row:
             if type(value) is str and len(value) < _PIECE:
@@ -133,6 +132,18 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
                 yield part.hex().upper() if is_blob else part
             line = "'," if is_blob else ","
         yield line[:-1] + ");\n"
+
+
+def _literals(connection: apsw.Connection, table: str, columns: list[str]) -> Iterator[Any]:
+    """Yield rows as SQL, but BLOBs as bytes. After a text that is not UTF-8, only ASCII stays readable."""
+    done = 0
+    for form in ("quote({0})", _HEX_TEXT):
+        values = ",".join(f"iif(typeof({c})='blob', {c}, {form.format(c)})" for c in columns)
+        with suppress(UnicodeDecodeError):
+            for row in connection.execute(f"SELECT {values} FROM {table} LIMIT -1 OFFSET {done}"):
+                done += 1
+                yield row
+            return
 
 
 def _quote(name: str) -> str:

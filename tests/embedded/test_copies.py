@@ -194,3 +194,13 @@ def test_snapshots(ask: Ask) -> None:
     assert ask("POST", "/snapshot").refusal == (200, "")
     assert ask("POST", "/snapshot").refusal == (204, "")
     assert ask("POST", "/reap").json == {"snapshots_reaped": 0, "wals_checkpointed": 0}
+
+
+@pytest.mark.parametrize("invalid", ["61ff", "c1a1", "80", "eda080", "27e282"])
+def test_a_dump_keeps_text_that_is_not_utf8(local: Ask, remote: Ask, invalid: str) -> None:
+    text = f"(CAST(x'{invalid}' AS TEXT))"
+    rows = f"('é'), {text}, ('é'), ('it''s'), (1.5), (2), (NULL), (x'ff'), {text}"
+    remote.execute('CREATE TABLE t ("{a}")', f"INSERT INTO t VALUES {rows}")
+    local("POST", "/db/load", remote("GET", "/db/backup?fmt=sql").body)
+    query = 'SELECT typeof("{a}"), hex("{a}") FROM t'
+    assert local.query(query).values == remote.query(query).values
