@@ -14,6 +14,7 @@ from collections.abc import Generator
 from contextlib import closing, suppress
 from http import HTTPStatus
 from math import inf
+from selectors import EVENT_READ, EVENT_WRITE
 from tempfile import TemporaryFile
 from time import gmtime, monotonic, sleep, strftime, time
 from typing import TYPE_CHECKING
@@ -41,6 +42,7 @@ _GRACE = 1.0
 _HALF_CLOSED = 0.2
 _CHECK = 0.1  # seconds between two looks at the time limits
 _PIECE = 1 << 16
+_SLICE = 1 << 11  # parsed at once: a piece can hold thousands of requests
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 _HANG_UP = getattr(select, "POLLRDHUP", 0)
 
@@ -173,7 +175,7 @@ class Message:
         self.headers: dict[str, str] = {}
         self.outcome: Request | Response | None = None  # None until the head is complete
         self.body = bytearray()
-        self.size = 0
+        self.size = self.content_length = 0
         self.head_size = 0  # or, after a part of the body, the size of the trailers
         self.limit = _IN_MEMORY
         self.keep_alive = False
@@ -193,6 +195,7 @@ class Connection:
         self._tls = tls
         self._parser = httptools.HttpRequestParser(self)
         self._message: Message | None = None  # the one that is arriving
+        self._unparsed = b""
         self._complete: deque[Message] = deque()
 
     # What other threads call
@@ -231,13 +234,15 @@ class Connection:
                 )
                 self._socket.do_handshake()
                 self.deadline = inf
-            while self._receive():
-                while self._complete:
-                    if not (yield from self._serve(self._complete.popleft())):
-                        yield from self._linger()
-                        return
-                if not self._server.stopping:
-                    yield self._socket
+            while self._complete or self._receive():
+                if self._complete and not (yield from self._serve(self._complete.popleft())):
+                    yield from self._linger()
+                    return
+                if self._complete or self._unparsed:  # all other clients come first
+                    self.deadline = monotonic() + _PATIENCE
+                    yield self._socket, EVENT_WRITE
+                elif not self._server.stopping:
+                    yield self._socket, EVENT_READ
         except OSError as exc:
             logger.debug("connection lost: %s", exc)
         except Exception:
@@ -251,11 +256,16 @@ class Connection:
             self.ended.set()
 
     def _receive(self) -> bool:
-        """Parse what has arrived; return whether the connection stays open."""
+        """Parse what has arrived, until a request is complete; return whether the connection stays open."""
         # A piece is larger than a record of TLS, so no input stays where a poll does not see it.
-        data = b"" if self._server.stopping else self._socket.recv(_PIECE)
+        data = b"" if self._server.stopping else self._unparsed or self._socket.recv(_PIECE)
+        self._unparsed = data
+        while self._unparsed and not self._complete:
+            message = self._message
+            size = max(_SLICE, message.content_length - message.size) if message else _SLICE
+            self._feed(self._unparsed[:size])
+            self._unparsed = self._unparsed[size:]
         if data:
-            self._feed(data)
             self.deadline = min(self.deadline, monotonic() + _PATIENCE) + len(data) / _SLOWEST
         elif self._server.stopping:
             self._answer(Message(), error(503, "leader not found"))
@@ -335,7 +345,8 @@ class Connection:
             message.limit = MAX_UPLOAD if service.takes_files(outcome) else self._server.max_body
             if message.headers.get("expect", "").lower() == "100-continue":
                 self._socket.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
-        if int(message.headers.get("content-length", 0)) > message.limit:
+        message.content_length = int(message.headers.get("content-length", 0))
+        if message.content_length > message.limit:
             message.size = message.limit + 1  # the body need not come to be refused
 
     def on_body(self, data: bytes) -> None:
@@ -374,19 +385,14 @@ class Connection:
         if isinstance(outcome, Request):
             # Only now: a client that does not read its refusals must not keep its place.
             self.since, self.busy, self.deadline = monotonic(), True, inf
-            yield from self._pause()
+            yield  # a step is faster if it is done for all clients in a row
             outcome = yield from self._work(outcome, message)
             if self._server.interrupting:
                 return False  # the client must not take this for an error of its statement
-            yield from self._pause()
+            yield
         keep_alive = self._answer(message, outcome)
         self.since, self.busy = monotonic(), False
         return keep_alive
-
-    def _pause(self) -> list[None]:
-        """Let others catch up: a step is faster if it is done for all clients in a row."""
-        # Many requests in one packet must count as one long task, or nobody would poll.
-        return [] if self._complete else [None]
 
     def _answer(self, message: Message, response: Response) -> bool:
         keep_alive = message.keep_alive and not self._server.stopping
@@ -416,7 +422,7 @@ class Connection:
             if request.upload is None:
                 outcome = service.respond(request)
                 if callable(outcome):
-                    yield from self._pause()  # other writes join this one, and share its commit
+                    yield  # other writes join this one, and share its commit
                 return complete(outcome)
             request.upload.seek(0)
             if service.takes_files(request):
@@ -451,7 +457,7 @@ class Connection:
         self.busy, self.deadline = False, monotonic() + _LINGER
         socket.socket.shutdown(self._socket, socket.SHUT_WR)
         while not self._server.stopping:
-            yield self._socket
+            yield self._socket, EVENT_READ
             if not socket.socket.recv(self._socket, _PIECE):
                 return
 

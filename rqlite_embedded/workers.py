@@ -13,10 +13,11 @@ import threading
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
+from selectors import EVENT_READ
 from time import sleep
 
-# A task yields a socket to wait for its input, or None to let the other tasks run first. It may block.
-Task = Iterator[socket.socket | None]
+# A task yields a socket and the event to wait for, or None to let the other tasks run first. It may block.
+Task = Iterator[tuple[socket.socket, int] | None]
 _TICK = 0.004  # seconds without progress, after which more threads work
 
 logger = logging.getLogger(__name__)
@@ -27,21 +28,21 @@ class Workers:
 
     def __init__(self) -> None:
         self._ready: deque[Task] = deque()
-        self._arrivals: deque[tuple[int, Task | None]] = deque()
+        self._arrivals: deque[tuple[int, Task | None, int]] = deque()
         self._polling = threading.Lock()  # guards the selector; never held while a task runs
         # Unlike epoll and kqueue, these two need no system call to add or remove a socket.
         self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
         self._wake_in, self._wake_out = socket.socketpair()
         self._wake_out.setblocking(False)
-        self._selector.register(self._wake_in, selectors.EVENT_READ)
+        self._selector.register(self._wake_in, EVENT_READ)
         self._idle: list[threading.Lock] = []
         self._active = threading.Event()
         self._progress = self._closed = False
         threading.Thread(target=self._watch, name="rqlite-watch", daemon=True).start()
 
-    def add(self, client: socket.socket, task: Task | None) -> None:
-        """Go on with a task when its socket has input. None: go on now with the one that waits for it."""
-        self._arrivals.append((client.fileno(), task))
+    def add(self, client: socket.socket, task: Task | None, event: int = EVENT_READ) -> None:
+        """Go on with a task when its socket is ready. None: go on now with the one that waits for it."""
+        self._arrivals.append((client.fileno(), task, event))
         if self._polling.locked():
             with suppress(OSError):  # full or closed: the poll ends anyway
                 self._wake_out.send(b"!")
@@ -76,20 +77,20 @@ class Workers:
         self._progress = True
         try:
             task = self._ready.popleft()
-            client = next(task)
+            awaited = next(task)
         except (IndexError, StopIteration):  # another thread was faster, or the task has ended
             return
-        if client is None:
+        if awaited is None:
             self._ready.append(task)
         else:
-            self.add(client, task)
+            self.add(awaited[0], task, awaited[1])
 
     def _poll(self) -> None:
         while not self._ready and not self._closed:
             while self._arrivals:
-                number, task = self._arrivals.popleft()
+                number, task, event = self._arrivals.popleft()
                 if task is not None:
-                    self._selector.register(number, selectors.EVENT_READ, task)
+                    self._selector.register(number, event, task)
                 elif number >= 0 and number in self._selector.get_map():
                     self._ready.append(self._selector.unregister(number).data)
             for key, _ in self._selector.select(0 if self._ready else None):

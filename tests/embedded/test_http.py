@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import threading
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 
@@ -298,3 +299,15 @@ def test_clients_that_do_not_read_their_refusals_lock_nobody_out(
     wire.send(post(b"", path=b"/nope"))
     assert blocked.wait(10)
     assert send_once(served.url, "GET", "/readyz").status == 200
+
+
+def test_many_requests_at_once_are_read_and_served_in_turns(served: EmbeddedServer) -> None:
+    assert served._running is not None
+    client = Mock(**{"recv.return_value": b"GET / HTTP/1.1\r\n\r\n" * 3000})
+    connection = http.Connection(served._running[0], client, None)
+    task = connection.run()
+    for number in range(1, 301):
+        assert next(task) is not None  # waits for a poll
+        assert client.sendall.call_count == number
+        assert len(connection._complete) < 200
+    assert client.recv.call_count == 1
