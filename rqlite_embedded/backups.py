@@ -117,8 +117,7 @@ def dump(session: Session, tables: list[str]) -> Iterator[str]:
 
 def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
     name = _quote(table)
-    columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({name})")]
-    for row in _literals(connection, name, columns):
+    for row in _literals(connection, name):
         line = f"INSERT INTO {name} VALUES("
         for value in row:
             if type(value) is str and len(value) < _PIECE:
@@ -134,8 +133,9 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
         yield line[:-1] + ");\n"
 
 
-def _literals(connection: apsw.Connection, table: str, columns: list[str]) -> Iterator[Any]:
+def _literals(connection: apsw.Connection, table: str) -> Iterator[Any]:
     """Yield rows as SQL, but BLOBs as bytes. After a text that is not UTF-8, only ASCII stays readable."""
+    columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({table})")]
     done = 0
     for form in ("quote({0})", _HEX_TEXT):
         values = ",".join(f"iif(typeof({c})='blob', {c}, {form.format(c)})" for c in columns)
@@ -180,6 +180,5 @@ def _copy(source: apsw.Connection, session: Session) -> None:
         source.execute("VACUUM")
     target.authorizer = None  # this is no client's work, and a new connection follows
     with target.backup("main", source, "main") as copy:
-        while not copy.done:
-            copy.step(-1)
+        copy.step(-1)
     target.execute("PRAGMA journal_mode=WAL").fetchall()

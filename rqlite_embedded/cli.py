@@ -143,7 +143,6 @@ def address(text: str) -> tuple[str, int]:
 
 def positive(text: str) -> int:
     """Return a number of at least 1. Raises ValueError."""
-    number = int(text)
-    if number < 1:
+    if (number := int(text)) < 1:
         raise ValueError(text)
     return number

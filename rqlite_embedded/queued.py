@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from threading import Condition, Thread
 
 from .body import Statement
 
@@ -41,19 +41,17 @@ class WriteQueue:
         self.written_number = 0
         self._write = write
         self._entries: deque[Entry] = deque()
-        self._changed = threading.Condition()
+        self._changed = Condition()
         self._last_number = time.time_ns()
         self._size = 0  # of all entries that are not written
         self._closed = False
-        self._thread: threading.Thread | None = None
+        self._thread: Thread | None = None
 
     def put(self, entry: Entry) -> int:
         """Add an entry, waiting while the queue is full; returns its sequence number."""
         with self._changed:
             if self._thread is None:
-                self._thread = threading.Thread(
-                    target=self._serve, name="rqlite-queue", daemon=True
-                )
+                self._thread = Thread(target=self._serve, name="rqlite-queue", daemon=True)
                 self._thread.start()
             self._changed.wait_for(
                 lambda: len(self._entries) < self.settings.capacity and self._size < _MAX_SIZE

@@ -156,8 +156,7 @@ class Session:
 
     def plan(self, sql: str) -> Plan:
         """Prepare the first statement of ``sql`` without running it. Raises StatementError, TimedOut."""
-        cached = self._plans.get(sql)
-        if cached is not None:
+        if (cached := self._plans.get(sql)) is not None:
             return cached
         text = sql.partition("\0")[0]
         cursor = self.connection.cursor()

@@ -173,8 +173,9 @@ class Writer:
 
     def _run_waiting(self) -> None:
         jobs: list[Job] = []
-        while self._waiting and len(jobs) < _MOST_TOGETHER:
-            jobs.append(self._waiting.popleft())
+        with suppress(IndexError):  # a client that gives up may take the last job at any time
+            while self._waiting and len(jobs) < _MOST_TOGETHER:
+                jobs.append(self._waiting.popleft())
         try:
             for shareable, members in groupby(jobs, lambda job: job.shareable):
                 group = list(members)
