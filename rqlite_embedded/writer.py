@@ -189,7 +189,7 @@ class Writer:
             self._session.roll_back()
             for job in jobs:
                 if not job.finished:
-                    job.results, job.error = [], "interrupted"
+                    job.results, job.error = [], "stopped by a signal, perhaps after the commit"
                     self._finish(job)
             raise
 

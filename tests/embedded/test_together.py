@@ -12,6 +12,7 @@ from typing import Any
 import apsw
 import pytest
 
+from pyrqlite._protocol.errors import is_sqlite_error
 from rqlite_embedded.body import Statement
 from rqlite_embedded.database import Database
 from rqlite_embedded.execution import Bracket, Call, run_executes
@@ -187,7 +188,9 @@ def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
         with pytest.raises(KeyboardInterrupt):
             crowd.run(job)
         assert job.finished
-        assert job.error == "interrupted"
+        # An error of SQLite would tell the driver that nothing was applied.
+        assert not is_sqlite_error(job.error)
+        assert job.error == "stopped by a signal, perhaps after the commit"
         assert errors(crowd.send(insert(number), insert(number))) == [
             None,
             "UNIQUE constraint failed: t.a",
