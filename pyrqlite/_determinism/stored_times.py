@@ -54,9 +54,4 @@ def replace_stored_now(statement: Statement, schema: Schema) -> Statement:
 
 def _tested(statement: Statement, start: int, stop: int) -> Edit:
     text = statement.text[start:stop]
-    numbers = [
-        Edit(token.start - start, token.end - start, f"?{number}")
-        for number, token in statement.placeholders.occurrences
-        if start <= token.start < stop and token.text == "?"
-    ]
-    return Edit(start, stop, _TEST.format(text, splice(text, numbers)))
+    return Edit(start, stop, _TEST.format(text, statement.numbered(start, stop)))

@@ -6,16 +6,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._protocol.bulk_insert import is_deterministic
 from pyrqlite._protocol.columns import EXACT, split_alias
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._protocol.packed_read import unpack_rows
 from pyrqlite._sql.dml import parse_insert, target
-from pyrqlite._sql.identifiers import fold, is_name
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.tokens import Token, TokenKind, quote_name
+from pyrqlite._sql.tokens import quote_name
 
 _MOST_COLUMNS = 99  # SQLite's functions take 100 arguments, and the rowid is one of them
 
@@ -40,7 +39,7 @@ class PackedReturning:
 
 
 def pack_returning(statement: Statement, schema: Schema) -> PackedReturning | None:
-    """Return how to pack a RETURNING of columns and simple expressions, or None if it has anything else."""
+    """Return how to pack a RETURNING; None if its table is virtual or unknown, or if it has too many columns."""
     view = view_returned(statement, schema)
     if view is not None and view not in schema.derived:
         return None  # its columns may be known the next time
@@ -94,24 +93,6 @@ def makes_key(statement: Statement, schema: Schema | None) -> bool:
     return table is not None and table.rowid_column is not None
 
 
-# An expression of these words has the same value when it is evaluated twice.
-_WORDS = frozenset(
-    {"AND", "AS", "BETWEEN", "CASE", "CAST", "COLLATE", "ELSE", "END", "ESCAPE", "GLOB", "IN", "IS", "ISNULL",
-     "LIKE", "NOT", "NOTNULL", "NULL", "OR", "THEN", "WHEN"}
-)  # fmt: skip
-
-
-def _is_expression(tokens: Sequence[Token], begin: int, end: int) -> bool:
-    """Return whether this may be evaluated twice: no placeholders, no queries, only deterministic functions."""
-    return all(
-        tokens[index].keyword in _WORDS
-        or tokens[index].kind is TokenKind.OPERATOR
-        or is_deterministic(tokens, index)
-        or (is_name(tokens[index]) and (index + 1 == end or tokens[index + 1].text != "("))
-        for index in range(begin, end)
-    ) and all(token.kind is not TokenKind.PARAMETER for token in tokens[begin:end])
-
-
 class _Cell(NamedTuple):
     name: str
     declared: str
@@ -119,7 +100,7 @@ class _Cell(NamedTuple):
 
 
 def _cells(statement: Statement, start: int, table: Table) -> list[_Cell] | None:
-    """Return the items of the list at `start`, or None if one is neither a column nor a simple expression."""
+    """Return the items of the list at `start`, or None if one is empty."""
     found: list[_Cell] = []
     tokens = statement.tokens
     for begin, end in split_commas(tokens, start, len(tokens)):
@@ -134,9 +115,11 @@ def _cells(statement: Statement, start: int, table: Table) -> list[_Cell] | None
             found.append(_Cell(name or word, "integer", _qualify(table, word)))
         elif column is not None:
             found.append(_column_cell(table, column)._replace(name=name or column.name))
-        elif stop > begin and _is_expression(tokens, begin, stop):
-            text = statement.text[tokens[begin].start : tokens[stop - 1].end]
-            found.append(_Cell(name or text, "", f"({text})"))
+        elif stop > begin:
+            # It is evaluated twice, with the same value: clocks and random numbers are frozen.
+            first, last = tokens[begin].start, tokens[stop - 1].end
+            sql = f"({statement.numbered(first, last)})"
+            found.append(_Cell(name or statement.text[first:last], "", sql))
         else:
             return None
     return found

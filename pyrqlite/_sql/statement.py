@@ -9,6 +9,7 @@ from functools import lru_cache, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from pyrqlite._sql.parameters import Placeholders, apply_templates, bind
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.tokens import Token, significant
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
@@ -79,6 +80,15 @@ class Statement:
             return Query(self, self, bound.values)
         text = apply_templates(self.text, self.placeholders, bound.templates)
         return Query(self, parse_once(text), bound.values)
+
+    def numbered(self, start: int, stop: int) -> str:
+        """Return a part of the text with a number after each `?`, so that it can be repeated."""
+        numbers = [
+            Edit(token.start - start, token.end - start, f"?{number}")
+            for number, token in self.placeholders.occurrences
+            if start <= token.start < stop and token.text == "?"
+        ]
+        return splice(self.text[start:stop], numbers)
 
     def top_level(self, start: int | None = None) -> Iterator[tuple[int, Token]]:
         """Yield the tokens outside all parentheses, with their indexes, from `start` (default: after the verb)."""
