@@ -40,7 +40,7 @@ from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind, checked
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.driver_tables import VERSIONS
 from pyrqlite._transaction.row_keys import UnkeyedInsert, next_key
@@ -217,7 +217,7 @@ def write_many(
         if options.queue:
             return Outcome()
         check_all(answer.results)
-    outcome = Outcome(rowcount=sum(map(_count, answer.results)))
+    outcome = Outcome(rowcount=sum(result.rows_affected for result in answer.results))
     session.state.note(outcome)
     return outcome
 
@@ -227,7 +227,7 @@ def packed_items(
 ) -> list[Item] | None:
     """Return a few packed statements for many rows; None if they would not mean the same.
 
-    If SQLite makes the keys of an `unkeyed` INSERT, NULL is the last value of a row.
+    If SQLite makes the keys of an `unkeyed` INSERT, its row has NULL for the key.
     """
     statement, rows, limit = prepared.statement, prepared.rows, session.options.max_request_bytes
     how = bulk_insert.packable(statement)
@@ -237,7 +237,8 @@ def packed_items(
     try:
         if unkeyed is None:
             return [*pack()]
-        return [*pack(first_key=next_key(unkeyed.table), skips_rows=unkeyed.may_skip_rows)]
+        first_key = unkeyed.place, next_key(unkeyed.table)
+        return [*pack(first_key=first_key, skips_rows=unkeyed.may_skip_rows)]
     except bulk_insert.NotPackable:
         return None
 
@@ -261,17 +262,16 @@ def check_all(results: Sequence[Result]) -> None:
         raise error
 
 
-def _count(result: Result) -> int:
-    return result.rows_affected if result.columns is None else len(result.values)
-
-
 def listed_items(session: Session, prepared: PreparedRows) -> list[Item]:
-    """Return one statement for each row."""
+    """Return one statement for each row, without a RETURNING: nobody sees its rows."""
     items: list[Item] = []
     statement, size, limit = prepared.statement, 0, session.options.max_request_bytes
+    sent = statement
+    if statement.returning and statement.find("ORDER", "LIMIT", start=statement.returning) is None:
+        sent = parse_once(statement.text[: statement.tokens[statement.returning].start])
     for row in prepared.rows:
         bound = bind(statement.placeholders.arrange(row), adapt)
-        text = apply_templates(statement.text, statement.placeholders, bound.templates)
+        text = apply_templates(sent.text, sent.placeholders, bound.templates)
         items.append(item(text, bound.values))
         size += len(statement.text) + sum(
             len(value) if isinstance(value, (str, bytes)) else 8 for value in bound.values

@@ -19,6 +19,8 @@ from typing import Any
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.parameters import Adapt, Parameters, checked, int_too_large
+from pyrqlite._sql.select import split_commas
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, cached
 from pyrqlite._sql.tokens import Token, TokenKind
 from pyrqlite.errors import DataError
@@ -65,7 +67,7 @@ def packable(statement: Statement) -> Packable | None:
     occurrences = statement.placeholders.occurrences
     if not all(start <= token.start < stop for _, token in occurrences):
         return None
-    if not all(is_deterministic(tokens, index) for index in range(opening + 1, end)):
+    if not all(_is_deterministic(tokens, index) for index in range(opening + 1, end)):
         return None
     cells = []
     for _, token in occurrences:
@@ -80,7 +82,7 @@ def packable(statement: Statement) -> Packable | None:
     )
 
 
-def is_deterministic(tokens: Sequence[Token], index: int) -> bool:
+def _is_deterministic(tokens: Sequence[Token], index: int) -> bool:
     """Return whether a token may be part of an expression that has the same value wherever it is evaluated.
 
     Such are values, placeholders, operators, and functions that read nothing but their arguments.
@@ -107,20 +109,17 @@ def pack(
     adapt: Adapt,
     *,
     limit: int,
-    first_key: str | None = None,
+    first_key: tuple[int, str] | None = None,
     skips_rows: bool = False,
 ) -> list[list[Any]]:
     """Return the statements that insert `rows`, each with its one parameter.
 
-    With `first_key`, which is SQL, the last column counts up from there. It is NULL in `insert`: after the first
+    `first_key` is the place of a NULL in the row, and SQL: this column counts up from there. After the first
     statement, SQLite itself makes the keys that follow, unless the INSERT `skips_rows`, perhaps all of them.
 
     Raises what binding the rows one by one would raise, NotPackable, and DataError for more than `limit` bytes.
     """
-    keyed = insert
-    if first_key is not None:
-        last = insert.cells[-1].removesuffix("NULL") + _counting_up(first_key)
-        keyed = replace(insert, cells=(*insert.cells[:-1], last))
+    keyed = insert if first_key is None else _with_keys(insert, statement, *first_key)
     statements: list[list[Any]] = []
     size = 0
     for chunk in _chunks(rows):
@@ -132,6 +131,21 @@ def pack(
         is_keyed = skips_rows or not statements
         statements.append([_packed_text(keyed if is_keyed else insert, contents), text])
     return statements
+
+
+def _with_keys(insert: Packable, statement: Statement, place: int, first: str) -> Packable:
+    """Return the INSERT with keys for the NULL at this place of its row."""
+    parsed, tokens = parse_insert(statement), statement.tokens
+    assert parsed is not None
+    [(opening, end)] = parsed.rows
+    null = split_commas(tokens, opening + 1, end)[place][0]
+    if tokens[null].keyword != "NULL":  # a DEFAULT was added to it
+        raise NotPackable
+    earlier = [token for token in tokens[:null] if token.kind is TokenKind.PARAMETER]
+    start = tokens[null].start - [tokens[opening], *earlier][-1].end
+    cells, edit = [*insert.cells], Edit(start, start + len("NULL"), _counting_up(first))
+    cells[len(earlier)] = splice(cells[len(earlier)], [edit])
+    return replace(insert, cells=tuple(cells))
 
 
 def too_large(limit: int) -> DataError:

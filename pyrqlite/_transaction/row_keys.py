@@ -37,7 +37,7 @@ class UnkeyedInsert(NamedTuple):
 
     `numbers` are those of the keys among the values, of which the application gives the first `given` ones. `safe`
     is the statement for reserved keys: if the INSERT resolves conflicts, it fails if a key is taken. With `order`
-    both take the values with these numbers, in this order.
+    both take the values with these numbers, in this order. `place` is that of the key in a row.
     """
 
     table: Table
@@ -46,6 +46,7 @@ class UnkeyedInsert(NamedTuple):
     given: int
     safe: Statement
     order: Sequence[int] | None
+    place: int
 
     @property
     def may_skip_rows(self) -> bool:
@@ -95,14 +96,18 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
         return None
     tokens, count = statement.tokens, statement.placeholders.count
     names: list[Edit] = []
+    key_name = fold(table.rowid_column.name)
+    key_place = (*columns, key_name).index(key_name) if insert.rows else 0
     keys: list[_Place] | None
     if not insert.rows:  # DEFAULT VALUES
         first, last = tokens[insert.source], tokens[insert.source + 1]
         keys = [_Place(count + 1, first.start, last.end, f"({column}) VALUES (", ")")]
-    elif fold(table.rowid_column.name) in columns:
-        keys = _open_cells(statement, insert, columns.index(fold(table.rowid_column.name)))
+    elif key_name in columns:
+        keys = _open_cells(statement, insert, key_place)
         if keys is None:
             return None
+    elif len(split_commas(tokens, insert.rows[0][0] + 1, insert.rows[0][1])) != len(columns):
+        return None  # SQLite tells the counts
     else:
         opening = tokens[insert.columns_end].start
         names = [Edit(opening, opening, f", {column}")]
@@ -137,7 +142,7 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
             " AS pyrqlite_key))",
         )
     numbers = [key.number for key in keys]
-    return UnkeyedInsert(table, keyed, numbers, count, safe, order if is_plain else None)
+    return UnkeyedInsert(table, keyed, numbers, count, safe, order if is_plain else None, key_place)
 
 
 class _Place(NamedTuple):
