@@ -34,7 +34,7 @@ from pyrqlite._transaction.local_copy import OWN_TABLES, LocalCopy
 from pyrqlite._transaction.log import Log, ObservedRows, Write
 from pyrqlite._transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._transaction.row_keys import unkeyed_insert
-from pyrqlite._transaction.version_names import names_of
+from pyrqlite._transaction.version_names import EVERYTHING, names_of
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
 
@@ -161,7 +161,7 @@ def _give_keys(
         return unchanged
     insert = unkeyed_insert(statement, schema)
     if insert is None or not log.own.unknown_keys.isdisjoint(
-        {fold(insert.table.name), "sqlite_sequence"}
+        {fold(insert.table.name), "sqlite_sequence", EVERYTHING}
     ):
         return unchanged
     after = log.own.largest.get(fold(insert.table.name), 0)
@@ -345,7 +345,7 @@ def _write_many(
         write.effect = predict_many(prepared.statement, sent, schema, log.own, keys)
         if write.effect is not None:
             log.add(write)
-            outcome = Outcome(rowcount=len(rows))
+            outcome = Outcome(rowcount=len(keys))
             session.state.note(outcome)
             return outcome
 

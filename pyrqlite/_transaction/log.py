@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import sqlite3
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from time import monotonic
 from typing import Any, NamedTuple
@@ -65,7 +65,8 @@ class Observation:
     table. If it `is_wide`, it may depend on any row of its tables, as errors do. If a local file was read, `times`
     has the time of each name in it. To repeat it, send `items` and `read` their results; after the writes of
     `after`, in a dry run. A query that `is_random` returns something else each time. `read_before` are the names of
-    what the earlier writes have read: the statement may see it in what they have written.
+    what the earlier writes have read: the statement may see it in what they have written. `skipped` are the names
+    of the transaction's writes, if it ran without them.
     """
 
     statement: str
@@ -82,6 +83,7 @@ class Observation:
     is_random: bool = False
     read_before: frozenset[str] = frozenset()
     times: Mapping[str, int] | None = None
+    skipped: Set[str] = frozenset()
 
     @property
     def reads(self) -> frozenset[str]:
@@ -97,17 +99,22 @@ class Observation:
         self.check(results)
         self.time, self.times = time, None
         if self.names.keys is not None and not self.is_wide:
-            self.keys = results[0].check().values
+            before, self.keys = self.reads, results[0].check().values
+            if not self.skipped.isdisjoint(self.reads - before):
+                raise self._conflict()  # now it meets a row that the transaction has changed
 
     def check(self, results: Sequence[Result]) -> None:
         """Raise SerializationError if the results of `items` differ."""
         if len(results) < len(self.items) or not self._is_same(results):
-            raise SerializationError(
-                "another client has changed what this transaction has read: run the transaction again. "
-                f"The statement: {self.statement}",
-                self.statement,
-                self.reads,
-            )
+            raise self._conflict()
+
+    def _conflict(self) -> SerializationError:
+        return SerializationError(
+            "another client has changed what this transaction has read: run the transaction again. "
+            f"The statement: {self.statement}",
+            self.statement,
+            self.reads,
+        )
 
     def _is_same(self, results: Sequence[Result]) -> bool:
         try:
@@ -280,7 +287,8 @@ class Log:
         self._written |= write.names.writes
         if write.names.inserted is not None:
             self._written.add(f"{write.names.inserted}!")
-        self.own.add(write.names.written, write.effect)
+        if SCHEMA not in write.names.writes:  # a PRAGMA changes no rows, and DDL ends predictions
+            self.own.add(write.names.written, write.effect)
         if write.changes_schema:
             self.changes_schema, self.schema = True, write.schema_after
 
@@ -320,6 +328,8 @@ class Log:
         if observation.after is not None:
             reads = (write.names.reads for write in self.writes)
             observation.read_before = frozenset[str]().union(*reads)
+        elif self.writes:
+            observation.skipped = self._written  # a copy for each read would take too long
         self._began = self._began or monotonic()
         self.observations.append(observation)
         self._rows += 1 + len(observation.rows)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Any, NamedTuple
 
 from pyrqlite._protocol.messages import Item, item
@@ -24,6 +25,7 @@ from pyrqlite._transaction.clauses import (
     has_query,
     shows_rowid,
 )
+from pyrqlite._transaction.version_names import EVERYTHING
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.
@@ -127,7 +129,7 @@ def predict(
     have changed which rows the statement finds.
     """
     target = _target(statement, schema)
-    if target is None or target.name in own.unknown:
+    if target is None or target.name in own.unknown or EVERYTHING in own.unknown:
         return None
     work = _Predictor(statement, values, schema, target, own)
     try:
@@ -196,8 +198,7 @@ def predict_many(
     table = written_table(statement, schema)
     if found is None or found.effect is None or found.effect.unique or table is None:
         return None
-    [cells] = clauses_of(statement, schema, table).rows or [{}]
-    for column in table.insertable:
+    for cells, column in product(clauses_of(statement, schema, table).rows or (), table.insertable):
         cell = cells.get(fold(column.name))
         if column.not_null and cell is not None and cell.number is not None:
             place = cell.number - 1
@@ -243,8 +244,8 @@ def is_certain(statement: Statement, schema: Schema | None, *, has_own_keys: boo
     table = written_table(statement, schema)
     if insert is None or table is None or insert.cores or insert.resolution in ("IGNORE", "FAIL"):
         return False
-    returning = statement.returning
-    if returning is not None and (insert.upsert or has_query(statement.tokens[returning:])):
+    values = statement.tokens[insert.source + 1 :]
+    if statement.returning is not None and (insert.upsert or has_query(values)):
         return False
     if shows_rowid(statement, table):
         return False

@@ -1,4 +1,4 @@
-"""Two random transactions have the results of one of their serial orders, as SQLite itself shows them."""
+"""Two random transactions have the results of the order of their commits, as SQLite itself shows them."""
 
 from __future__ import annotations
 
@@ -160,6 +160,4 @@ def test_results_are_those_of_a_serial_order(
             assert ([others], stored(reader)) == in_order(second)
             return
         after = stored(reader)
-    first = [*first, LOGGED]
-    if ([others, seen], after) != in_order(second, first):
-        assert ([seen, others], after) == in_order(first, second)
+    assert ([others, seen], after) == in_order(second, [*first, LOGGED])
