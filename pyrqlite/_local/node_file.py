@@ -20,8 +20,11 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import repeat
+from operator import attrgetter, gt
 from time import monotonic
 from typing import Any, TypeVar
 
@@ -30,6 +33,7 @@ from pyrqlite._protocol.columns import EXACT, known_columns
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
+from pyrqlite._sql.tokens import TokenKind
 from pyrqlite._transaction import versions
 from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, Names
 from pyrqlite.errors import InterfaceError
@@ -39,6 +43,8 @@ Columns = list[tuple[str, str]]
 
 _MOST_SECONDS = 0.05
 _PAUSE_SECONDS = 0.05
+# For so long the nodes answer a query that took too long.
+_SLOW_SECONDS = 10.0
 _MOST_PLANS = 2048
 # How many steps of SQLite's machine run between two looks at the time.
 _STEPS = 2000
@@ -79,6 +85,7 @@ class NodeFile:
         self.generation = self.answers = 0
         # The columns of the queries that the file can answer; None for the others.
         self.columns: dict[str, Columns | None] = {}
+        self._slow_until: dict[str, float] = {}
         self._connection: sqlite3.Connection | None = None
         self._identity: tuple[int, ...] = ()
         self._schema: Schema | None = None
@@ -91,10 +98,12 @@ class NodeFile:
         """Return the columns of a query; None if the file cannot answer it, now or ever."""
         if query.statement is not query.original:
             return None  # it has values or functions that only the server understands
-        try:
-            return self.columns[query.original.text]
-        except KeyError:
-            return self._run(self._find_columns, query, opens=True)
+        for value in query.values:
+            if type(value) is float:
+                return None  # a comparison with a TEXT column makes a text of it
+        return self.columns.get(query.original.text) or self._run(
+            self._find_columns, query, opens=True
+        )
 
     def read(
         self, query: Query, columns: Columns, known: Known, names: Names | None = None
@@ -173,7 +182,7 @@ class NodeFile:
                 result = work(self._connection, *arguments)
                 if self._files() != self._identity:
                     raise OSError("the node was restarted")
-            except (sqlite3.Error, OSError):
+            except (sqlite3.Error, OSError):  # the InterfaceError of check_access is one
                 self.close()
                 self._retry_at = monotonic() + _PAUSE_SECONDS
                 return None
@@ -195,7 +204,9 @@ class NodeFile:
         )
         self.generation += 1
         connection.execute("PRAGMA query_only = 1")
-        connection.set_progress_handler(lambda: monotonic() > self._until, _STEPS)
+        # This is `lambda: monotonic() > self._until` without Python code, in which sqlite3 would swallow a Ctrl-C.
+        is_late = map(gt, iter(monotonic, None), map(attrgetter("_until"), repeat(self)))
+        connection.set_progress_handler(is_late.__next__, _STEPS)
         # It is called when SQLite compiles a statement, as it does again after the schema has changed.
         connection.set_authorizer(self._note_access)
 
@@ -218,19 +229,36 @@ class NodeFile:
 
     def _rows(self, connection: sqlite3.Connection, query: Query) -> Rows:
         self._accesses.clear()
-        rows = connection.execute(query.original.text, query.values).fetchall()
+        statement = query.original
+        values = _by_names(query) if statement.placeholders.has_names else query.values
+        try:
+            rows = connection.execute(statement.text, values).fetchall()
+        except sqlite3.OperationalError:
+            now = monotonic()
+            if now > self._until:
+                self._slow_until = {text: at for text, at in self._slow_until.items() if at > now}
+                self._slow_until[statement.text] = now + _SLOW_SECONDS
+            raise
         if self._accesses:  # SQLite has compiled it
-            [version] = connection.execute("PRAGMA schema_version").fetchone()
-            if self._schema is None or self._schema.version != version:
-                raise OSError("the schema has changed, and perhaps the columns of the query")
+            self._check_schema(connection)
         return rows
 
+    def _check_schema(self, connection: sqlite3.Connection) -> None:
+        [version] = connection.execute("PRAGMA schema_version").fetchone()
+        if self._schema is None or self._schema.version != version:
+            raise OSError("the schema has changed, and perhaps the columns of the query")
+
     def _find_columns(self, connection: sqlite3.Connection, query: Query) -> Columns | None:
+        if monotonic() < self._slow_until.get(query.original.text, 0.0):
+            return None
         if self._schema is None:
             connection.execute("BEGIN")
             texts = [connection.execute(text).fetchone()[0] for text in SCHEMA_QUERIES]
             connection.execute("COMMIT")
             self._schema = schema_from_rows(texts)
+        self._check_schema(connection)  # a table or an index that was missing may be there now
+        if query.original.text in self.columns:
+            return self.columns[query.original.text]
         if len(self.columns) >= _MOST_PLANS:
             self.columns = {}
         columns = _plain_columns(query.original, self._schema)
@@ -242,10 +270,14 @@ class NodeFile:
     def _uses_indexes(self, connection: sqlite3.Connection, query: Query, schema: Schema) -> bool:
         """Return whether a query only reads ordinary tables, by their indexes, and calls no function."""
         self._accesses.clear()
+        names = query.original.placeholders.names
+        if any(names) and len({*names} - {None}) != len(names):
+            return False  # neither a sequence nor a mapping fits in all versions of Python
+        values = _by_names(query) if any(names) else query.values
         try:
-            plan = connection.execute(f"EXPLAIN QUERY PLAN {query.original.text}", query.values)
+            plan = connection.execute(f"EXPLAIN QUERY PLAN {query.original.text}", values)
         except sqlite3.Error as error:
-            if error.sqlite_errorcode == sqlite3.SQLITE_ERROR:
+            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_ERROR:
                 return False  # the server has to say what is wrong with it
             raise
         tables = {access[1] for access in self._accesses if access[0] == sqlite3.SQLITE_READ}
@@ -259,11 +291,19 @@ class NodeFile:
 _READS = {sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ}
 
 
+def _by_names(query: Query) -> dict[Any, Any]:
+    """Return the values of named placeholders. For a sequence Python 3.12 warns, and 3.14 raises an error."""
+    return dict(zip(query.original.placeholders.names, query.values, strict=True))
+
+
 def _plain_columns(statement: Statement, schema: Schema) -> Columns | None:
     """Return the columns of a query if all are columns of tables, or constants."""
-    # These make texts of REALs, as functions do.
+    # These make texts of REALs, as functions do. So does the comparison of a REAL with a TEXT column.
     if statement.locks or any(
-        token.text == "||" or token.keyword == "CAST" for token in statement.tokens
+        token.text == "||"
+        or token.keyword == "CAST"
+        or (token.kind is TokenKind.NUMBER and not token.text.isdecimal())
+        for token in statement.tokens
     ):
         return None
     found = known_columns(statement, schema)
@@ -314,7 +354,9 @@ def check_access(path: str) -> None:
         owner = os.stat(path).st_uid
     except OSError:
         return  # the node may not be started yet
-    if os.geteuid() in (0, owner) or not os.access(os.path.dirname(path) or ".", os.W_OK):
+    if os.geteuid() in (0, owner) or not os.access(
+        os.path.dirname(os.path.realpath(path)), os.W_OK
+    ):
         return
     raise InterfaceError(
         f"local={path!r}: this process may write to the directory, but is not the owner of the file, so that it "
@@ -328,7 +370,8 @@ _files: dict[str, NodeFile] = {}
 
 def acquire(path: str) -> NodeFile:
     """Return the file at a path: the same object for all users in this process."""
-    file = _files.setdefault(os.path.realpath(path), NodeFile(path))
+    path = os.path.realpath(path)
+    file = _files.setdefault(path, NodeFile(path))
     with file._lock:
         file.users += 1
     return file
@@ -342,20 +385,20 @@ def release(file: NodeFile) -> None:
             file.close()
 
 
-# Those that are locked during a fork.
-_locked: list[NodeFile] = []
+# Its `files` are locked during a fork. Several threads may fork at once.
+_locked = threading.local()
 
 
 def _before_fork() -> None:
-    _locked[:] = _files.values()
-    for file in _locked:
+    _locked.files = [*_files.values()]
+    for file in _locked.files:
         file._lock.acquire()
         file.close()
 
 
 def _in_parent() -> None:
-    while _locked:
-        _locked.pop()._lock.release()
+    for file in _locked.files:
+        file._lock.release()
 
 
 if hasattr(os, "register_at_fork"):

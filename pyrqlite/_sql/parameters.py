@@ -47,6 +47,7 @@ class Placeholders:
             self.count = max(self.count, number)
             self.occurrences.append((number, token))
         self.names = tuple(named.get(number) for number in range(1, self.count + 1))
+        self.has_names = bool(named)
         texts = [token.text for _, token in self.occurrences]
         self._is_positional = all(text[0] == "?" for text in texts)
         # As PEP 249 has them: `:1`, `:2`.

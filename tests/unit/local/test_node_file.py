@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 import shutil
 import sqlite3
+import sys
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -211,6 +214,7 @@ def test_queries_for_the_file(file: NodeFile, node: sqlite3.Connection, sql: str
         "SELECT name FROM sqlite_schema WHERE rowid = 1",
         "SELECT missing FROM t WHERE id = 1",
         "SELECT 1",
+        "SELECT id FROM t WHERE id = 1 AND name = 0.1 + 0.2",
     ],
 )
 def test_queries_for_the_server(file: NodeFile, sql: str) -> None:
@@ -294,3 +298,104 @@ def test_each_name_has_its_own_time(file: NodeFile, node: sqlite3.Connection) ->
     assert found.rows == [("a",), ("b",)]
     assert [result.values for result in found.results] == [[[10]], [(1,), (2,)]]
     assert found.times == {"": 10, "*": 3, "u!": 0, "u.t:1": 0, "u:1": 0, "u:2": 7}
+
+
+def test_a_real_may_be_compared_as_a_text(file: NodeFile) -> None:
+    """Older versions of SQLite make '0.3' of it, newer ones '0.30000000000000004'."""
+    sql = "SELECT id FROM t WHERE id = 1 AND name = ?"
+    assert rows(file, sql, "one")
+    assert rows(file, sql, 0.1 + 0.2) is None
+
+
+@pytest.mark.filterwarnings("error")
+def test_named_placeholders(file: NodeFile) -> None:
+    for marks in (":a, @b, :a", "?2, ?1", ":2, :1"):
+        assert rows(file, f"SELECT id FROM u WHERE id IN ({marks})", 1, 3) == [(1,), (3,)]
+    for marks in (":a, @a", "?2", "?, ?2"):
+        assert rows(file, f"SELECT id FROM u WHERE id IN ({marks})", 1, 3) is None
+
+
+def test_a_table_that_arrives_later(
+    file: NodeFile, node: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)
+    sql = "SELECT id FROM late WHERE id = 1"
+    assert rows(file, sql) is None
+    node.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
+    assert [rows(file, sql), rows(file, sql)] == [None, []]
+
+
+def test_a_long_read_is_not_tried_again_at_once(
+    file: NodeFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = 100.0
+    monkeypatch.setattr(node_file, "monotonic", lambda: now)
+    monkeypatch.setattr(node_file, "_STEPS", 1)
+    assert rows(file, BY_KEY, 1)
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", -1)
+    assert rows(file, BY_KEY, 1) is None
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1)
+    now += 1
+    assert rows(file, BY_KEY, 1) is None
+    assert rows(file, "SELECT id FROM u WHERE id = 1")
+    now += 10
+    assert rows(file, BY_KEY, 1)
+
+
+def test_sqlite_calls_no_python_code_during_a_read(
+    file: NodeFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The handlers of signals would run there, and sqlite3 drops what they raise."""
+    monkeypatch.setattr(node_file, "_STEPS", 1)
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
+    assert rows(file, BY_KEY, 1)
+    assert file._connection is not None
+    files = set()
+    sys.setprofile(lambda frame, *_: files.add(frame.f_code.co_filename))
+    try:
+        file._connection.execute(BY_KEY, (1,)).fetchall()
+    finally:
+        sys.setprofile(None)
+    assert node_file.__file__ not in files
+
+
+def test_a_link_to_the_file(node: sqlite3.Connection, tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to(tmp_path / "db.sqlite")
+    file = node_file.acquire(str(tmp_path / "link"))
+    assert rows(file, BY_KEY, 1)
+    node_file.release(file)
+
+
+def test_two_threads_fork_at_once(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each gives back the lock that it has taken. This one lets both in, so that the order is certain."""
+    with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
+        lock = threading.Semaphore(3)
+        patch.setattr(file, "_lock", lock)
+        patch.setattr(node_file, "_files", {"": file})
+        node_file._before_fork()
+        other.submit(node_file._before_fork).result()
+        node_file._in_parent()
+        other.submit(node_file._in_parent).result()
+    assert all(lock.acquire(blocking=False) for _ in range(3))
+
+
+def test_the_right_to_open_it_is_checked_each_time(
+    file: NodeFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: os.stat(file.path).st_uid + 1)
+    assert rows(file, BY_KEY, 1) is None
+
+
+def test_rows_and_times_are_of_one_snapshot(
+    file: NodeFile, node: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_first(names: list[str], times_of: Any = versions.times_of) -> Any:
+        node.execute(f"UPDATE {VERSIONS} SET n = 11 WHERE name = ''")
+        return times_of(names)
+
+    monkeypatch.setattr(versions, "times_of", write_first)
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
+    asked = query(BY_KEY, 1)
+    found = file.read(asked, file.columns_of(asked) or [], KNOWN, UNKNOWN)
+    assert found is not None
+    assert found.times == {"": 10, "*": 3}
