@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
+from itertools import cycle
 from typing import TYPE_CHECKING
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions, older_options
@@ -14,6 +16,9 @@ if TYPE_CHECKING:
     from typing import Self, Unpack
 
     from pyrqlite.aio.connection import AsyncConnection
+
+# A read from a local file waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
+_lets_others_run = cycle([False] * 63 + [True])
 
 
 class AsyncCursor(BaseCursor[R]):
@@ -48,6 +53,8 @@ class AsyncCursor(BaseCursor[R]):
         """
         if queue or wait or consistency is not None:
             options = older_options(options, queue, wait, consistency)
+        if self._connection.options.local is not None and next(_lets_others_run):
+            await asyncio.sleep(0)
         return await self._connection.run(self._execute(operation, parameters, options))
 
     async def executemany(
