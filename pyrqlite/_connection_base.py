@@ -27,7 +27,7 @@ from pyrqlite._forks import with_lock
 from pyrqlite._observer import observed
 from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow
-from pyrqlite._watch import wake_watches
+from pyrqlite._watch import end_watches
 from pyrqlite.errors import (
     InterfaceError,
     OperationalError,
@@ -162,6 +162,7 @@ class BaseConnection(Generic[R]):
                 dict.fromkeys((*self._work.interrupted_writes, *writes))
             )
             self._session.database.expire_schema()  # it may have been DDL
+            self._session.database.note_write(None)
 
     @property
     def session(self) -> Session:
@@ -175,7 +176,7 @@ class BaseConnection(Generic[R]):
         session, self._session = self._session, None
         if session is None:
             return None
-        wake_watches(session)
+        end_watches(session)
         if self._work.log is not None:
             self._warn_of_loss(self._work.log)
             abandon_locks(session, self._work.log)

@@ -47,7 +47,9 @@ class WatchedQuery:
         self.names: frozenset[str] = frozenset()
         self._options = options.replace(level=None, freshness=None, freshness_strict=False)
         self.notify = notify
-        self._times: dict[str, int] = {}
+        self._poller = _poller_of(session.database)
+        # The last times of its names, by their source.
+        self._times: dict[str, dict[str, int]] = {}
         self._shown: str | None = None
 
     def read(self, sql: str, parameters: Parameters | None) -> Flow[Outcome | None]:
@@ -60,23 +62,29 @@ class WatchedQuery:
         names = names_of(statement, values, schema)
         self.names = (names.reads if names.keys is None else names.wide) | {EVERYTHING}
         # First of all, so that no change is missed.
-        _poller_of(self.session.database).add(self)
-        outcome = yield from execute(self.session, sql, parameters, self._options)
+        self._poller.add(self)
+        # A new leader may not have applied the change that another node has shown.
+        time = max(self.session.database.clock.latest, self._options.at_least or 0)
+        options = self._options.replace(at_least=time or None)
+        outcome = yield from execute(self.session, sql, parameters, options)
         before, self._shown = self._shown, repr(outcome.rows)  # 1 == 1.0 == True
         return None if self._shown == before else outcome
 
     def end(self) -> None:
         """Watch the query no more."""
-        _poller_of(self.session.database).remove(self)
+        self._poller.remove(self)
 
-    def note(self, times: Mapping[str, int]) -> None:
-        """Take the times of names, and notify if one of the query's own is newer than before."""
+    def note(self, source: str, times: Mapping[str, int]) -> None:
+        """Notify if the times of the query's names differ from the last ones of this source.
+
+        Times go back if a backup is loaded.
+        """
         own = {name: times[name] for name in self.names if name in times}
-        newer = {name for name, time in own.items() if time > self._times.get(name, -1)}
-        if newer:
-            self._times.update(own)
-            if EVERYTHING in newer:
-                self.session.database.expire_schema()
+        before, self._times[source] = self._times.get(source), own
+        if own != before:
+            database, time = self.session.database, own[EVERYTHING]
+            if time > database.schema_cache.time or time < (before or own)[EVERYTHING]:
+                database.expire_schema()
             self.notify()
 
 
@@ -87,7 +95,14 @@ class _Poller:
 
     def __init__(self) -> None:
         self._forget()
-        with_lock(self, _Poller._forget)
+        with_lock(self, _Poller._in_child)
+
+    def _in_child(self) -> None:
+        """Have the watches that a forked process goes on with add themselves again: it has no thread."""
+        watches = self._watches
+        self._forget()
+        for watch in watches:
+            watch.notify()
 
     def _forget(self) -> None:
         self._watches: set[WatchedQuery] = set()
@@ -113,7 +128,7 @@ class _Poller:
     def watches_of(self, session: Session) -> list[WatchedQuery]:
         """Return the watches of one connection."""
         with self._lock:
-            return [watch for watch in self._watches if watch.session.state is session.state]
+            return [watch for watch in [*self._watches] if watch.session.state is session.state]
 
     def _current(self) -> list[WatchedQuery]:
         """Return the watches. If there are none, the thread has to end."""
@@ -125,24 +140,33 @@ class _Poller:
     def _run(self, session: Session) -> None:
         names: frozenset[str] = frozenset()
         version, ask_at = None, 0.0
+        asking: threading.Thread | None = None
+
+        def ask(watches: list[WatchedQuery], names: frozenset[str]) -> None:
+            _note(watches, "node", _ask_node(session, names))
+
         while watches := self._current():
             before, names = names, frozenset[str]().union(*(watch.names for watch in watches))
             local = session.database.local
             file = None if local is None else local.file
             found = None if file is None else file.version()
             if file is not None and found is not None and (found != version or names != before):
-                _note(watches, file.times(names))
+                _note(watches, "file", file.times(names))
                 version = found
-            if monotonic() >= ask_at:
-                _note(watches, _ask_node(session, names))
+            if monotonic() >= ask_at and not (asking and asking.is_alive()):
+                # A node that hangs must not delay the next look at the file.
+                asking = threading.Thread(
+                    target=ask, args=[watches, names], name="pyrqlite watch", daemon=True
+                )
+                asking.start()
                 ask_at = monotonic() + _NODE_SECONDS
-            self._has_ended.wait(_NODE_SECONDS if file is None else _FILE_SECONDS)
+            self._has_ended.wait(_NODE_SECONDS / 5 if local is None else _FILE_SECONDS)
 
 
-def _note(watches: Iterable[WatchedQuery], times: Mapping[str, int] | None) -> None:
+def _note(watches: Iterable[WatchedQuery], source: str, times: Mapping[str, int] | None) -> None:
     if times is not None:
         for watch in watches:
-            watch.note(times)
+            watch.note(source, times)
 
 
 def _ask_node(session: Session, names: Iterable[str]) -> Mapping[str, int] | None:
@@ -165,16 +189,15 @@ def _ask_node(session: Session, names: Iterable[str]) -> Mapping[str, int] | Non
 
 
 _pollers: WeakKeyDictionary[Database, _Poller] = WeakKeyDictionary()
-_making = threading.Lock()
 
 
 def _poller_of(database: Database) -> _Poller:
-    with _making:
-        return _pollers.setdefault(database, _Poller())
+    return _pollers.setdefault(database, _Poller())
 
 
-def wake_watches(session: Session) -> None:
-    """Have all that wait for a change look at once: their connection was closed."""
+def end_watches(session: Session) -> None:
+    """End the watches of a connection that was closed, and wake those who wait for them."""
     poller = _pollers.get(session.database)
     for watch in () if poller is None else poller.watches_of(session):
+        watch.end()
         watch.notify()

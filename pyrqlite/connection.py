@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Generator, Iterable
 from contextlib import AbstractContextManager
+from queue import SimpleQueue
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
@@ -114,19 +114,24 @@ class Connection(BaseConnection[R]):
     ) -> Generator[list[R], None, None]:
         """Yield the rows of a query now, and again whenever they have changed.
 
-        It notices a change within 20 ms if `local` is set, else within a second. The query runs outside of
-        transactions. The writes of other programs count for tables that are tracked.
+        It notices a change within 20 ms after the `local` file has it, else within a second. The query runs outside
+        of transactions. The writes of other programs count for tables that are tracked.
         """
-        changed = threading.Event()
-        watch = WatchedQuery(self.session, self.defaults, changed.set)
+        # Unlike an Event, it has no lock that a fork could leave held.
+        changed: SimpleQueue[None] = SimpleQueue()
+
+        def notify() -> None:
+            if changed.empty():
+                changed.put(None)
+
+        watch = WatchedQuery(self.session, self.defaults, notify)
         try:
             while True:
-                changed.clear()
                 flow = watch.read(operation, parameters)
                 outcome = run(flow, self.session.cluster.transport.send)
                 if outcome is not None:
                     yield self._rows_of(outcome)
-                changed.wait()
+                changed.get()
         finally:
             watch.end()
 

@@ -140,6 +140,7 @@ class AsyncConnection(BaseConnection[R]):
         self, operation: str, parameters: Parameters | None = None
     ) -> AsyncGenerator[list[R], None]:
         """Yield the rows of a query now, and again whenever they have changed: see `Connection.watch`."""
+        self._check_loop()
         changed = asyncio.Event()
 
         def notify() -> None:

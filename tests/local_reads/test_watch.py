@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -10,9 +13,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError, aio
+from pyrqlite._watch import WatchedQuery, _poller_of
 from tests.rqlited import RqlitedNode
 from tests.servers import NodeFactory
-from tests.transactions.clients import Connect
+from tests.transactions.clients import Connect, counting
 from tests.worlds import one_world
 
 world = one_world
@@ -81,8 +85,6 @@ def test_only_queries(connect: Connect) -> None:
 
 
 def test_the_thread_ends_with_the_last_watch(connection: Connection) -> None:
-    from pyrqlite._watch import _poller_of
-
     poller = _poller_of(connection.session.database)
     one, other = connection.watch("SELECT 1"), connection.watch("SELECT 2")
     assert (next(one), next(other)) == ([(1,)], [(2,)])
@@ -146,3 +148,75 @@ def test_asyncio(rqlited_node: RqlitedNode, connect: Connect, path: str) -> None
 
     expected = [[(number,) for number in range(count)] for count in range(4)]
     assert asyncio.run(main()) == [expected] * 20
+
+
+def test_nobody_asks_for_a_closed_connection(connect: Connect) -> None:
+    connection = connect()
+    session, watch = connection.session, connection.watch("SELECT 1")
+    next(watch)
+    connection.close()
+    assert _poller_of(session.database).watches_of(session) == []
+
+
+def test_times_that_go_back(connect: Connect) -> None:
+    """They do if another program loads a backup. Only then, or after DDL, the schema is loaded again."""
+    connection = connect()
+    connection.execute(QUERY, (1,))
+    cache, is_fresh = connection.session.database.schema_cache, list[bool]()
+    watch = WatchedQuery(
+        connection.session, connection.defaults, lambda: is_fresh.append(cache.is_fresh())
+    )
+    watch.names = frozenset({"*", "t*"})
+    for everything, table in [(5, 9), (5, 9), (5, 8), (4, 8)]:
+        watch.note("node", {"*": everything, "t*": table})
+    assert is_fresh == [True, True, False]
+
+
+def test_a_leader_that_lacks_the_change_is_asked_again(connect: Connect) -> None:
+    connection = connect()
+    connection.session.database.clock.note(2**60)
+    sent = counting(connection)
+    next(connection.watch(QUERY, (1,)))
+    assert any("level=linearizable" in request.target for request in sent.requests)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_it_goes_on_after_a_fork(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pyrqlite._watch._ask_node", lambda *_: None)
+    connection = connect()
+    watch = connection.watch("SELECT id FROM t")
+    assert next(watch) == []
+    connection.execute("INSERT INTO t (id) VALUES (1)")
+    child = os.fork()
+    if not child:
+        try:
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)
+            signal.alarm(15)
+            os._exit(next(watch) != [(1,)])
+        finally:
+            os._exit(1)
+    assert os.waitpid(child, 0)[1] == 0
+    watch.close()
+
+
+def test_a_node_that_hangs_does_not_delay_the_file(
+    connect: Connect, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked, answered, changed = threading.Event(), threading.Event(), threading.Event()
+
+    def hang(*_: object) -> None:
+        asked.set()
+        answered.wait()
+
+    monkeypatch.setattr("pyrqlite._watch._ask_node", hang)
+    connection = connect(local=path)
+    watch = WatchedQuery(connection.session, connection.defaults, changed.set)
+    connection.run(watch.read(QUERY, (9,)))
+    try:
+        assert asked.wait(15)
+        changed.clear()
+        connection.execute("INSERT INTO t (id) VALUES (1)")
+        assert changed.wait(15)
+    finally:
+        answered.set()
+        watch.end()
