@@ -102,10 +102,8 @@ class Database:
         """Note the time of an own write, which the local file has to reach; None if it is not known."""
         if self.local is None:
             return
-        if time is None:
-            self.local.note_unseen_write()
-        else:
-            self.clock.note(time)
+        self.clock.note(time or 0)
+        self.local.note_write(knows_time=time is not None)
 
     def close(self) -> None:
         """Close the open sockets, or the file."""

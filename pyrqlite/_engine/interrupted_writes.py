@@ -32,6 +32,7 @@ def resolve_interrupted_writes(session: Session, flow: Flow[T]) -> Flow[T]:
         applied += (yield from IdempotentWrite(session, timeout, key).invalidate()) is not None
     if not applied:
         return (yield from flow)
+    session.database.note_write(None)
     several = f"{len(writes)} writes were interrupted before their answers came, and {applied} of them were"
     one = "a write was interrupted before its answer came, and was"
     error = OutcomeUnknownError(

@@ -49,7 +49,8 @@ def read_local(
     columns = None if file is None else file.columns_of(query)
     if file is None or columns is None or not local.knows_clock():
         return None
-    known = Known(local.database, max(session.database.clock.latest, options.at_least or 0))
+    time = session.database.clock.latest
+    known = Known(local.database, time if options.at_least is None else max(time, options.at_least))
     found = file.read(query, columns, known, None if snapshot is None else snapshot.names)
     if found is None:
         return None
@@ -74,8 +75,8 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
     """
     local, clock = session.database.local, session.database.clock
     if local is not None and local.file is not None and options.level in (None, "weak"):
-        times = local.file.times([ANYTHING])
-        if times is not None and local.is_same:
+        times = local.file.times([ANYTHING, versions.DATABASE])
+        if times is not None and local.is_same and times[versions.DATABASE] == local.database:
             clock.note(times[ANYTHING])
         elif local.file.answers:  # nobody knows the latest time that the file has shown
             options = options.replace(level="linearizable")
@@ -113,12 +114,14 @@ def _ask_clock(session: Session, local: FileFreshness) -> Flow[None]:
     if local.is_paused:
         return
     local.pause(_PAUSE_SECONDS)
-    state, asked_at = local.state, monotonic()
+    state, asked_at, latest = local.state, monotonic(), session.database.clock.latest
     try:
         number, time = yield from with_deadline(_leader_clock(session), _SECONDS)
     except (Error, TransportError) as error:
         logger.debug("reads go to the nodes, since the leader's clock is not known: %s", error)
         return
+    if time < latest:
+        return  # another program has loaded a backup: until the next write, an old file looks newer
     session.database.clock.note(time)
     local.note_clock(state, asked_at, number)
 

@@ -160,7 +160,12 @@ def _send_once(
             return answer
         sent = [*lead, *items, *notes]
         answer = yield from send_statements(session, target, sent, timeout, RequestKind.WRITE)
+        if "&wait" in target:
+            session.database.note_write(None)
         return answer if is_queued else _own_results(session, request, answer, len(lead))
+    except OutcomeUnknownError:
+        session.database.note_write(None)  # the application will look whether it was applied
+        raise
     except Interrupted as interrupted:
         if not (interrupted.sent or (write is not None and write.is_lost)):
             pending_writes.set(())

@@ -147,6 +147,7 @@ def _vacuum(session: Session, text: str) -> Flow[None]:
     """Send a VACUUM, which cannot be part of a transaction, and may give rows another rowid."""
     note = versions.check_and_note(UNKNOWN.writes, {}, session.database.clock.next(), waits=False)
     answer = yield from send_repeatable(session, [text, note])
+    session.database.note_write(None)
     check_all(answer.results)
 
 

@@ -11,6 +11,8 @@ from pyrqlite._local.node_file import NodeFile
 
 # For so long the file may lack what other clients have written.
 CLOCK_SECONDS = 1.0
+# Connections that differ in their user or in other options have one each.
+_in_use: set[FileFreshness] = set()
 
 
 class FileFreshness:
@@ -26,6 +28,7 @@ class FileFreshness:
 
     def __init__(self, path: str) -> None:
         with_lock(self)
+        self._path = path
         self.file: NodeFile | None = None
         # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
         self.database = 0
@@ -34,6 +37,7 @@ class FileFreshness:
         self._valid_until = self._retry_at = 0.0
         if path != "auto":
             self.open(path)
+        _in_use.add(self)
 
     def open(self, path: str) -> NodeFile:
         """Use the file at this path. Raises InterfaceError if this process must not open it."""
@@ -46,6 +50,7 @@ class FileFreshness:
 
     def close(self) -> None:
         """Release the file."""
+        _in_use.discard(self)
         if self.file is not None:
             node_file.release(self.file)
 
@@ -56,7 +61,11 @@ class FileFreshness:
 
     def knows_clock(self) -> bool:
         """Return whether the leader has been asked for its clock lately enough."""
-        return monotonic() < self._valid_until and self._asked_in == self.state
+        return (
+            monotonic() < self._valid_until
+            and self.file is not None
+            and self._asked_in == (self.file.generation, self._unseen_writes)  # `state`, but faster
+        )
 
     @property
     def is_same(self) -> bool:
@@ -68,9 +77,12 @@ class FileFreshness:
         self.database, self._asked_in = database, state
         self._valid_until, self._retry_at = asked_at + CLOCK_SECONDS, 0.0
 
-    def note_unseen_write(self) -> None:
-        """Note that this process has written something at a time that it does not know."""
-        self._unseen_writes += 1
+    def note_write(self, *, knows_time: bool) -> None:
+        """Note that this process has written something. The other users of the file never know at what time."""
+        for each in [*_in_use]:
+            if each._path == self._path and not (knows_time and each is self):
+                with each._lock:
+                    each._unseen_writes += 1
 
     def pause(self, seconds: float) -> None:
         """Ask neither the leader nor for a file for so long, or until the present question is answered."""

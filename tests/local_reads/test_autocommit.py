@@ -179,8 +179,11 @@ def test_a_restarted_node(rqlited_factory: Any) -> None:
     connection.close()
 
 
-def test_a_backup_is_loaded(connect: Connect, path: str, rqlited_node: RqlitedNode) -> None:
+def test_a_backup_is_loaded(
+    connect: Connect, path: str, rqlited_node: RqlitedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The database, its clock and its file are replaced by older ones."""
+    monkeypatch.setattr("pyrqlite._engine.local_read._PAUSE_SECONDS", 0.0)
     connection = connect(local=path)
     for name in ("old", "new"):
         connection.execute("REPLACE INTO t (id, name) VALUES (1, ?)", (name,))
@@ -191,10 +194,11 @@ def test_a_backup_is_loaded(connect: Connect, path: str, rqlited_node: RqlitedNo
     for _ in range(3):
         assert query(connection, "SELECT name FROM t WHERE id = 1") == [("old",)]
     connection.execute("UPDATE t SET name = 'newest'")
+    sent = counting(connection)
 
     def is_read_again() -> bool:
         assert query(connection, "SELECT name FROM t WHERE id = 1") == [("newest",)]
-        sent = counting(connection)
+        sent.requests.clear()
         query(connection, "SELECT name FROM t WHERE id = 1")
         return not sent.paths
 

@@ -1,0 +1,135 @@
+"""A file that gets no more writes, as that of a follower that is late or stopped."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from pyrqlite import Connection, OutcomeUnknownError
+from pyrqlite._local import file_freshness
+from pyrqlite._transport.io import Request, Response
+from pyrqlite.node import Node
+from tests.rqlited import RqlitedNode
+from tests.transactions.clients import Connect, counting, query
+from tests.worlds import one_world
+
+world = one_world
+READ = "SELECT name FROM t WHERE id = 1"
+WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
+
+
+@pytest.fixture
+def copy(
+    connect: Connect, path: str, rqlited_node: RqlitedNode, tmp_path: Path
+) -> Iterator[sqlite3.Connection]:
+    """A copy of the node's file, in which the row has the name 'file'."""
+    connection = connect(local=path)
+    connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
+    query(connection, READ)  # the database gets its number
+    (tmp_path / "copy").write_bytes(rqlited_node.send("GET", "/db/backup").body)
+    opened = sqlite3.connect(tmp_path / "copy", isolation_level=None)
+    opened.executescript("PRAGMA journal_mode = WAL; UPDATE t SET name = 'file'")
+    yield opened
+    opened.close()
+
+
+@pytest.fixture
+def late(connect: Connect, copy: sqlite3.Connection, tmp_path: Path) -> Connection:
+    """A connection that reads the copy."""
+    connection = connect(local=str(tmp_path / "copy"))
+    assert query(connection, READ) == [("file",)]
+    return connection
+
+
+def reopen(connection: Connection) -> None:
+    connection.session.database.local.file.close()  # type: ignore[union-attr]
+
+
+@pytest.mark.parametrize("kind", ["plain", "queued", "script", "many", "commit", "other options"])
+def test_own_writes(late: Connection, connect: Connect, kind: str) -> None:
+    if kind == "script":
+        late.executescript(WRITE)
+    elif kind == "many":
+        late.executemany(WRITE, [(), ()])
+    elif kind == "commit":
+        with late.transaction():
+            late.execute(WRITE)
+    elif kind == "other options":
+        connect(local=late.options.local, connect_timeout=77).execute(WRITE)
+    else:
+        late.execute(WRITE, queue=kind == "queued", wait=kind == "queued")
+    assert query(late, READ) == [("new",)]
+
+
+def test_a_vacuum(late: Connection) -> None:
+    late.execute("VACUUM")
+    assert query(late, READ) == [("node",)]
+
+
+@pytest.mark.parametrize("exactly_once", [False, True])
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_lost_answer(
+    late: Connection,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    exactly_once: bool,
+    is_interrupted: bool,
+) -> None:
+    writer = connect(local=late.options.local, exactly_once=exactly_once)
+    sent, lost = counting(writer), list[Request]()
+
+    def send(node: Node, request: Request) -> Response:
+        response = sent.inner.send(node, request)
+        if lost or b"'new'" not in (request.body or b""):
+            return response
+        lost.append(request)
+        if is_interrupted:
+            raise KeyboardInterrupt
+        return response._replace(body=b"{")
+
+    monkeypatch.setattr(sent, "send", send)
+    with suppress(OutcomeUnknownError, KeyboardInterrupt):
+        writer.execute(WRITE)
+    assert lost
+    assert query(late, READ) == [("new",)]
+
+
+@pytest.mark.parametrize("cause", ["an answer", "an opening", "a second"])
+def test_writes_of_others(
+    late: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    connect().execute(WRITE)
+    assert query(late, READ) == [("file",)]
+    if cause == "an answer":
+        late.execute("SELECT count(*) FROM t")
+    elif cause == "an opening":
+        reopen(late)
+    else:
+        monkeypatch.setattr(file_freshness, "monotonic", lambda: 1e12)
+    assert query(late, READ) == [("new",)]
+
+
+def test_at_least(late: Connection, connect: Connect) -> None:
+    other = connect()
+    other.execute(WRITE)
+    assert late.execute(READ, at_least=other.last_write()).fetchall() == [("new",)]
+
+
+def test_the_clock_of_the_leader_goes_back(late: Connection, rqlited_node: RqlitedNode) -> None:
+    """It does if another program loads a backup."""
+    rqlited_node.send("POST", "/db/load", b"UPDATE _pyrqlite_versions SET n = 1 WHERE name = '';")
+    reopen(late)
+    assert query(late, READ) == [("node",)]
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_only_the_clock_of_the_own_cluster_counts(
+    late: Connection, copy: sqlite3.Connection, is_own: bool
+) -> None:
+    copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
+    late.execute("SELECT count(*) FROM t")
+    assert (late.session.database.clock.latest == 1 << 60) is is_own
