@@ -69,4 +69,5 @@ def make_app(url: str) -> FastAPI:
 
 
 if __name__ == "__main__":
-    uvicorn.run(make_app(sys.argv[1]), port=int(sys.argv[2]))
+    # The streams never end: without the timeout, Ctrl-C would wait until all browsers are closed.
+    uvicorn.run(make_app(sys.argv[1]), port=int(sys.argv[2]), timeout_graceful_shutdown=1)
