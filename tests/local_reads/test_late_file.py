@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite import Connection, OutcomeUnknownError
+from pyrqlite import Connection, OperationalError, OutcomeUnknownError
 from pyrqlite._local import file_freshness
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
@@ -133,3 +133,15 @@ def test_only_the_clock_of_the_own_cluster_counts(
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
     late.execute("SELECT count(*) FROM t")
     assert (late.session.database.clock.latest == 1 << 60) is is_own
+
+
+def test_it_needs_the_clock_of_a_leader_that_has_applied_all(
+    late: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(session: object, items: object, level: str) -> None:
+        assert level == "linearizable"
+        raise OperationalError("no leader")
+
+    monkeypatch.setattr("pyrqlite._engine.local_read.send_query", fail)
+    reopen(late)
+    assert query(late, READ) == [("node",)]

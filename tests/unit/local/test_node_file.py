@@ -399,3 +399,23 @@ def test_rows_and_times_are_of_one_snapshot(
     found = file.read(asked, file.columns_of(asked) or [], KNOWN, UNKNOWN)
     assert found is not None
     assert found.times == {"": 10, "*": 3}
+
+
+def test_one_thread_reads_at_a_time(file: NodeFile) -> None:
+    def can_lock() -> bool:
+        is_free: bool = file._lock.acquire(blocking=False)
+        if is_free:
+            file._lock.release()
+        return is_free
+
+    with ThreadPoolExecutor(1) as other:
+        assert file._run(lambda _: other.submit(can_lock).result(), opens=True) is False
+
+
+def test_a_file_may_be_older_when_it_is_opened_again(
+    file: NodeFile, node: sqlite3.Connection
+) -> None:
+    assert rows(file, BY_KEY, 1)
+    file.close()
+    node.execute(f"UPDATE {VERSIONS} SET n = 9 WHERE name = ''")
+    assert rows(file, BY_KEY, 1) is None
