@@ -159,7 +159,9 @@ def _validate(session: Session, log: Log) -> Flow[bool]:
     if SCHEMA in newer:
         session.database.expire_schema()
         schema = yield from current_schema(session)
-        if schema is None or not log.means_same_in(schema, session.database.schema_cache.time):
+        if schema is None or not log.means_same_in(
+            schema, session.database.schema_cache.time_of(schema)
+        ):
             raise SerializationError(
                 "another client has changed the schema of what this transaction uses: run the transaction again"
             )

@@ -66,6 +66,11 @@ class SchemaCache:
         self.packed_reads = Cache(1024)
         self.expires_at = time.monotonic() + _SCHEMA_SECONDS
 
+    def time_of(self, schema: Schema | None) -> int:
+        """Return the time of this schema; 0 if another thread or task has replaced it."""
+        loaded = self.time  # first, since `put` sets it last
+        return loaded if schema is self.schema else 0
+
     def expire(self) -> None:
         """Load the schema again before its next use."""
         self.expires_at = 0.0

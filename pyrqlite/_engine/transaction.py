@@ -125,7 +125,7 @@ def _schema(session: Session, log: Log, statement: Statement) -> Flow[Schema | N
         session.database.expire_schema()
     schema = yield from current_schema(session)
     if schema is not None:
-        log.note_schema(schema, session.database.schema_cache.time)
+        log.note_schema(schema, session.database.schema_cache.time_of(schema))
     return schema
 
 

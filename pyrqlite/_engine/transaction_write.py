@@ -30,7 +30,7 @@ from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Statement, StatementKind, cached
 from pyrqlite._transaction import versions
-from pyrqlite._transaction.local_copy import OWN_TABLES, LocalCopy
+from pyrqlite._transaction.local_copy import LocalCopy, names_in_copy
 from pyrqlite._transaction.log import Log, ObservedRows, Write
 from pyrqlite._transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._transaction.row_keys import unkeyed_insert
@@ -123,12 +123,13 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
     result = log.copy.run(statement, prepared.values) if log.copy is not None else None
     if result is None:
         return None
+    names = names_in_copy(statement)
     log.add(
         Write(
             prepared.original.text,
             [item(statement.text, prepared.values)],
-            lambda _: OWN_TABLES,
-            OWN_TABLES,
+            lambda _: names,
+            names,
             is_observed=True,
             changes_schema=changes_schema,
             is_certain=True,

@@ -132,7 +132,7 @@ def write_prepared(session: Session, prepared: Prepared, options: CallOptions) -
         names = names_of(prepared.completed, prepared.given, schema)
     has_rowid = not returns and makes_rowid(statement, schema)
     items = [item(text, prepared.values)]
-    answer = yield from _send(session, items, options, names, target, makes_rowid=has_rowid)
+    answer = yield from _send(session, items, options, names, schema, target, makes_rowid=has_rowid)
     if options.queue:
         return Outcome()
     result = answer.results[0].check()
@@ -214,7 +214,7 @@ def write_many(
         return Outcome(rowcount=0)
     names = names_of_rows(prepared)(prepared.schema)
     with detect_taken_key(keyed):
-        answer = yield from _send(session, items, options, names)
+        answer = yield from _send(session, items, options, names, schema)
         if options.queue:
             return Outcome()
         check_all(answer.results)
@@ -315,7 +315,7 @@ def write_script(
         prepared = yield from prepare(session, statement, None, options, schema)
         items.append(item(prepared.statement.text, prepared.values))
     if items:
-        answer = yield from _send(session, items, options, DEFINITION)
+        answer = yield from _send(session, items, options, DEFINITION, None)
         check_all(answer.results)
         session.database.expire_schema()
         for statement, result in zip(statements, answer.results, strict=False):
@@ -328,6 +328,7 @@ def _send(
     items: list[Item],
     options: CallOptions,
     names: Names,
+    schema: Schema | None,
     target: str = EXECUTE,
     *,
     makes_rowid: bool = False,
@@ -339,12 +340,12 @@ def _send(
         target += "&queue"
         if options.wait:
             target += "&wait"
-    cache = session.database.schema_cache
-    relies_on_schema = cache.schema is not None and SCHEMA not in names.writes
-    observed = {SCHEMA: cache.time} if relies_on_schema and not options.queue else {}
+    time = session.database.schema_cache.time_of(schema)
+    relies_on_schema = schema is not None and SCHEMA not in names.writes
+    observed = {SCHEMA: time} if relies_on_schema and not options.queue else {}
     notes = checked_notes(session, names.writes, observed, names.inserted, waits=not options.queue)
     if options.queue:  # it is applied even if its notes fail
-        notes.append(versions.note_everything_if_newer(cache.time))
+        notes.append(versions.note_everything_if_newer(time))
     return send_write(session, items, target, options.timeout, notes, makes_rowid=makes_rowid)
 
 

@@ -323,6 +323,7 @@ class Schema:
                 one is not None
                 and two is not None
                 and (one.sql, one.unique_indexes) == (two.sql, two.unique_indexes)
+                and [each.sql for each in one.triggers] == [each.sql for each in two.triggers]
             )
             for name in names
         )

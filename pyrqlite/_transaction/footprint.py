@@ -140,7 +140,7 @@ class Footprints:
     def _unreported(self, text: str, written: set[str]) -> set[str]:
         """Return all names in a statement, its triggers and its views, if SQLite may not report all their reads."""
         texts = [text, *(sql for name in written for sql in self._definitions.get(name, ()))]
-        if not self._views and not any(map(_hides_reads, texts)):
+        if not self._views and not any(map(hides_reads, texts)):
             return set()
         names: set[str] = set()
         for sql in texts:
@@ -149,7 +149,7 @@ class Footprints:
             texts += [
                 each for name in new if name in self._views for each in self._definitions[name]
             ]
-        return names if any(map(_hides_reads, texts)) else set()
+        return names if any(map(hides_reads, texts)) else set()
 
     def _sources(self, name: str) -> Iterable[str]:
         """Return the tables that a table depends on without an access that SQLite reports."""
@@ -157,13 +157,14 @@ class Footprints:
         if name == "sqlite_sequence":
             return [other for other, table in self._tables.items() if table.autoincrement]
         if table is not None and table.kind == "virtual":  # its arguments may name others
-            return [fold(token.name) for token in significant(table.sql)]
+            names = {fold(token.name) for token in significant(table.sql)}
+            return names if names.isdisjoint(self._views) else self._tables
         if table is not None and table.kind == "shadow":
             return [name.rpartition("_")[0]]
         return []
 
 
-def _hides_reads(sql: str) -> bool:
+def hides_reads(sql: str) -> bool:
     """Return whether SQL may have a join by USING or NATURAL, or copy a table: SQLite reports neither."""
     text = sql.upper()
     return "USING" in text or "NATURAL" in text or ("INTO" in text and "SELECT" in text)

@@ -16,14 +16,24 @@ from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._transaction.version_names import DEFINITION, EVERYTHING
+from pyrqlite._transaction.footprint import hides_reads
+from pyrqlite._transaction.version_names import DEFINITION, EVERYTHING, Names
 from pyrqlite.types import Value
 
 # IF NOT EXISTS may name a table that is there.
 _NEED_NO_ROWS = (sqlite3.SQLITE_CREATE_TABLE, sqlite3.SQLITE_CREATE_VIEW)
 _ERRORS = (sqlite3.Error, sqlite3.Warning, OverflowError, ValueError)
-# The names of what the copy has run: DDL, or writes to tables that no other client knows.
-OWN_TABLES = DEFINITION
+
+
+def names_in_copy(statement: Statement) -> Names:
+    """Return the names of what the copy has run. A write relies on no other client creating its tables."""
+    if statement.kind is not StatementKind.WRITE:
+        return DEFINITION
+    return DEFINITION._replace(tables=DEFINITION.tables | _words(statement))
+
+
+def _words(statement: Statement) -> set[str]:
+    return {fold(token.name) for token in statement.tokens}
 
 
 class LocalCopy:
@@ -85,6 +95,8 @@ class LocalCopy:
         unknown = self._unknown
         if statement.kind is StatementKind.WRITE:
             unknown = unknown | {"sqlite_master", "sqlite_sequence"}
+        if hides_reads(text) and not unknown.isdisjoint(_words(statement)):
+            raise sqlite3.NotSupportedError
 
         def authorize(action: int, *names: str | None) -> int:
             # The names of columns are among them: then the server is asked once too often.

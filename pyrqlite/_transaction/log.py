@@ -227,6 +227,7 @@ class Log:
     _began: float | None = None
     own: OwnRows = field(default_factory=OwnRows)
     _written: set[str] = field(default_factory=set)
+    _undone_tables: set[str] = field(default_factory=set)
     _rows: int = 0
     # The names of observations that are not kept any more, and when they were made.
     _forgotten: dict[str, int] = field(default_factory=dict)
@@ -316,7 +317,7 @@ class Log:
         """
         self._schema_time = time
         statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
-        written = frozenset[str]().union(*(write.names.tables for write in self.writes))
+        written = self._undone_tables.union(*(write.names.tables for write in self.writes))
         return (
             not self._forgotten
             and all(each.find_names(schema) == each.names for each in statements)
@@ -328,14 +329,23 @@ class Log:
         if observation.after is not None:
             reads = (write.names.reads for write in self.writes)
             observation.read_before = frozenset[str]().union(*reads)
+            observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
         elif self.writes:
             observation.skipped = self._written  # a copy for each read would take too long
         self._began = self._began or monotonic()
         self.observations.append(observation)
         self._rows += 1 + len(observation.rows)
         if self._rows > _MOST_ROWS:
+            if self.marks:
+                self._widen_writes(self.marks[0])
             _add_times(self._forgotten, self.observations)
             self.observations, self._rows = [], 0
+            self.marks = [mark._replace(observations=0) for mark in self.marks]
+
+    def _widen_writes(self, mark: Mark) -> None:
+        """Let the writes after a savepoint depend on their whole tables: any row may be in the way."""
+        for observation in self.observations[mark.observations :]:
+            observation.is_wide |= bool(observation.names.writes)
 
     def observe_error(self, observation: Observation, error: DatabaseError) -> None:
         """Add the observation of a failed statement. The cause is the schema, or any row of its tables."""
@@ -401,10 +411,10 @@ class Log:
         mark = self.marks[index]
         # The application knows that these writes succeeded, which the commit cannot show any more.
         for write in self.writes[mark.writes :]:
+            self._undone_tables |= write.names.tables
             if write.is_certain and write.result is not None and not write.changes_schema:
                 self.observe(write.result)
-        for observation in self.observations[mark.observations :]:
-            observation.is_wide |= bool(observation.names.writes)  # any row may be in the way
+        self._widen_writes(self.marks[index])
         kept = self.writes[: mark.writes]
         self.writes, self._written, self.own = [], set(), OwnRows()
         self.changes_schema, self.schema, self.copy = False, None, None

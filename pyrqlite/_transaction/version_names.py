@@ -117,8 +117,8 @@ def names_of_many(
         reads = frozenset[str]().union(*(names.reads for names in each))
         writes = frozenset[str]().union(*(names.writes for names in each))
         writes |= {f"{names.inserted}!" for names in each if names.inserted is not None}
-    if statement.verb == "INSERT":
-        reads = frozenset()  # it inserts all of its rows, or fails
+    elif statement.verb == "INSERT":  # it reads only if it leaves the keys to SQLite
+        reads = (narrow([0] * statement.placeholders.count) or wide).reads
     return wide._replace(reads=reads, writes=writes)
 
 
@@ -132,6 +132,9 @@ class _Analysis(NamedTuple):
 def _analysis_of(statement: Statement, schema: Schema | None) -> _Analysis:
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
         # Also PRAGMA, ANALYZE, REINDEX: they do not depend on the schema.
+        if statement.verb == "ALTER" and (rename := statement.find("RENAME")):
+            old = fold(statement.tokens[rename - 1].name)  # other clients still note this name
+            return _Analysis(DEFINITION._replace(reads=DEFINITION.reads | {f"{old}*"}))
         copies_rows = query_of_create(statement) is not None
         return _Analysis(DEFINITION._replace(reads=UNKNOWN.reads) if copies_rows else DEFINITION)
     if schema is None:
@@ -158,6 +161,8 @@ def _analyse(statement: Statement, schema: Schema) -> _Analysis:
     )
     if not found.is_direct or statement.main or returns_query:
         return _Analysis(wide)
+    if statement.verb != "INSERT" and any(_uses_rowid(statement, schema.table(t)) for t in tables):
+        return _Analysis(wide)
     if statement.verb == "SELECT":
         start, where = statement.find("FROM"), statement.find("WHERE")
         if start is None or where is None or has_query(statement.tokens[1:]):
@@ -171,6 +176,13 @@ def _analyse(statement: Statement, schema: Schema) -> _Analysis:
     if table is None or table.kind != "table":
         return _Analysis(wide)
     return _Analysis(wide, _Narrow(statement, table, found, wide, schema).find())
+
+
+def _uses_rowid(statement: Statement, table: Table | None) -> bool:
+    """Return whether a statement uses a rowid that is not a column. That of a new row depends on all others."""
+    if table is None or table.rowid_column is not None:
+        return False
+    return any(table.is_rowid(token.name) for token in statement.tokens)
 
 
 class _Narrow:

@@ -1,0 +1,138 @@
+"""Results that depend on more than their statements name."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import pytest
+
+from pyrqlite import Connection, SerializationError
+from pyrqlite._engine.prepare import prepare
+from tests.transactions.clients import query
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
+
+NEW = "CREATE TABLE IF NOT EXISTS new (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)"
+NAMED = "CREATE TABLE named (name TEXT PRIMARY KEY, n)"
+# What is there, what the transaction runs, and what another client runs before the commit.
+CASES = {
+    "own index": (
+        "",
+        ["CREATE INDEX by_a ON t(a)", "SELECT * FROM t WHERE a = 1"],
+        ["INSERT INTO t VALUES (1, 1, '')"],
+    ),
+    "renamed table": (
+        "",
+        ["ALTER TABLE main.t RENAME TO new", "SELECT * FROM new"],
+        ["INSERT INTO t VALUES (1, 1, '')"],
+    ),
+    "renamed column": (
+        "",
+        ["ALTER TABLE u RENAME name TO title", "SELECT * FROM u WHERE title = 'a'"],
+        ["INSERT INTO u VALUES (1, 'a', 1)"],
+    ),
+    "table that both create": (
+        "",
+        [NEW, "INSERT INTO new (a) VALUES (1)"],
+        [NEW, "INSERT INTO new (a) VALUES (2)"],
+    ),
+    "new trigger": (
+        "INSERT INTO t VALUES (1, 1, '')",
+        ["UPDATE t SET a = 2"],
+        ["CREATE TRIGGER g BEFORE UPDATE ON t BEGIN SELECT RAISE(IGNORE); END"],
+    ),
+    "rowid of an own row": (
+        NAMED,
+        ["INSERT INTO named VALUES ('a', 1)", "SELECT rowid FROM named WHERE name = 'a'"],
+        ["INSERT INTO named VALUES ('b', 1)"],
+    ),
+    "stored rowid of an own row": (
+        NAMED,
+        [
+            "INSERT INTO named VALUES ('a', 1)",
+            "UPDATE named SET n = oid WHERE name = 'a' RETURNING n",
+        ],
+        ["INSERT INTO named VALUES ('b', 1)"],
+    ),
+    "full text of a view": (
+        "CREATE VIEW v AS SELECT * FROM t; CREATE VIRTUAL TABLE f USING fts5(b, content=v, content_rowid=id)",
+        ["SELECT b FROM f"],
+        ["INSERT INTO t VALUES (1, 1, 'a')"],
+    ),
+    "undone insert": (
+        "INSERT INTO plain VALUES (1, 1)",
+        ["SAVEPOINT s", "INSERT INTO plain VALUES (1, 1)", "ROLLBACK TO s"],
+        ["CREATE UNIQUE INDEX by_x ON plain(x)"],
+    ),
+}
+
+
+@pytest.fixture(autouse=True)
+def only_versions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else commits repeat old reads, whatever the version table says."""
+    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", math.inf)
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_change_is_a_conflict(one: Connection, other: Connection, case: str) -> None:
+    script, own, others = CASES[case]
+    other.executescript(script)
+    for sql in own:
+        one.execute(sql)
+    one.execute("INSERT INTO k VALUES ('done', 1)")
+    for sql in others:
+        other.execute(sql)
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_keys_that_sqlite_makes_for_many_rows(one: Connection, other: Connection) -> None:
+    with one.pipeline():
+        one.executemany("INSERT INTO u (name) VALUES (?)", [("a",), ("b",)])
+    assert query(one, "SELECT id FROM u WHERE name = 'b'") == [(2,)]
+    other.execute("INSERT INTO u (name) VALUES ('c')")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize("rows", ["* FROM t", "1, 1, 1 FROM (SELECT 1 AS a) JOIN t USING (a)"])
+def test_rows_that_are_copied_to_a_new_table(one: Connection, other: Connection, rows: str) -> None:
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute(NEW)
+    assert one.execute(f"INSERT INTO new SELECT {rows}").rowcount == 1
+    assert one.execute("INSERT INTO new (a) VALUES (2)").lastrowid == 2
+
+
+def test_an_undone_insert_among_too_many_rows_to_keep(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite._transaction.log._MOST_ROWS", 1)
+    one.execute("SAVEPOINT s")
+    one.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute("ROLLBACK TO s")
+    one.execute("INSERT INTO plain VALUES ('the key was free', 1)")
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_write_whose_schema_another_thread_replaces(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By its old schema the write would not note the value for the new index."""
+
+    def interrupted(*arguments: Any) -> Any:
+        monkeypatch.setattr("pyrqlite._engine.write.prepare", prepare)
+        one.execute("CREATE INDEX by_a ON t(a)")
+        one.commit()
+        assert query(one, "SELECT * FROM t WHERE a = 1") == []
+        return prepare(*arguments)
+
+    monkeypatch.setattr("pyrqlite._engine.write.prepare", interrupted)
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute("INSERT INTO k VALUES ('done', 1)")
+    with pytest.raises(SerializationError):
+        one.commit()
