@@ -222,7 +222,7 @@ class _Freezer:
         value: int | None = getattr(self.context.connection, name)
         if value is None:
             raise NotSupportedError(
-                f"{name}() is not known here, because no answer has come yet: end the pipeline first"
+                f"{name}() is not known here, because no answer has come yet: run the write outside of the pipeline"
             )
         return self._integer(value)
 

@@ -119,8 +119,8 @@ class Outcome:
 class ConnectionState:
     """What the SQL functions of the same names return on this connection, and the PRAGMAs that are on."""
 
-    last_insert_rowid: int = 0
-    changes: int = 0
+    last_insert_rowid: int | None = 0
+    changes: int | None = 0
     total_changes: int = 0
     settings: frozenset[str] = frozenset()
     foreign_keys: bool | None = None  # what a PRAGMA has asked for

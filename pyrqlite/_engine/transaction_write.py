@@ -284,6 +284,9 @@ def _run(
     In a pipeline it is not run. After DDL the same request also asks for the new schema.
     """
     if not write.is_observed:
+        session.state.changes = None
+        if makes_rowid(keyed.statement, session.database.schema_cache.schema):
+            session.state.last_insert_rowid = None
         return Outcome()
     after, count = log.items, len(write.items)
     asked = SCHEMA_QUERIES if write.changes_schema else ()

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pyrqlite import Connection, SerializationError
+from pyrqlite import Connection, NotSupportedError, SerializationError
 from pyrqlite._engine.prepare import prepare
 from tests.transactions.clients import query
 from tests.worlds import one_world
@@ -136,3 +136,13 @@ def test_a_write_whose_schema_another_thread_replaces(
     one.execute("INSERT INTO k VALUES ('done', 1)")
     with pytest.raises(SerializationError):
         one.commit()
+
+
+@pytest.mark.parametrize("call", ["last_insert_rowid()", "changes()"])
+def test_the_counts_of_a_pipeline_are_not_known(one: Connection, call: str) -> None:
+    with one.pipeline():
+        one.execute("INSERT INTO t (a) VALUES (1)")
+        with pytest.raises(NotSupportedError, match="not known"):
+            one.execute(f"INSERT INTO plain VALUES ({call}, 1)")
+    one.execute("INSERT INTO u VALUES (1, 'a', 1)")
+    assert query(one, f"SELECT {call}") == [(1,)]
