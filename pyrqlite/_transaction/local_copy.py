@@ -99,6 +99,8 @@ class LocalCopy:
             raise sqlite3.NotSupportedError
 
         def authorize(action: int, *names: str | None) -> int:
+            if names[3] is not None:  # a trigger or view, of which SQLite may not report all reads
+                return sqlite3.SQLITE_DENY
             # The names of columns are among them: then the server is asked once too often.
             is_known = unknown.isdisjoint(fold(name) for name in names[:2] if name)
             return sqlite3.SQLITE_OK if is_known or action in _NEED_NO_ROWS else sqlite3.SQLITE_DENY

@@ -412,7 +412,7 @@ class Log:
         # The application knows that these writes succeeded, which the commit cannot show any more.
         for write in self.writes[mark.writes :]:
             self._undone_tables |= write.names.tables
-            if write.is_certain and write.result is not None and not write.changes_schema:
+            if write.is_certain and write.result is not None:
                 self.observe(write.result)
         self._widen_writes(self.marks[index])
         kept = self.writes[: mark.writes]

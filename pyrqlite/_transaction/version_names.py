@@ -117,8 +117,8 @@ def names_of_many(
         reads = frozenset[str]().union(*(names.reads for names in each))
         writes = frozenset[str]().union(*(names.writes for names in each))
         writes |= {f"{names.inserted}!" for names in each if names.inserted is not None}
-    elif statement.verb == "INSERT":  # it reads only if it leaves the keys to SQLite
-        reads = (narrow([0] * statement.placeholders.count) or wide).reads
+    elif statement.verb == "INSERT":  # it reads only if it may leave the keys to SQLite
+        reads = (narrow([None] * statement.placeholders.count) or wide).reads
     return wide._replace(reads=reads, writes=writes)
 
 

@@ -62,6 +62,11 @@ CASES = {
         ["SELECT b FROM f"],
         ["INSERT INTO t VALUES (1, 1, 'a')"],
     ),
+    "undone index": (
+        "INSERT INTO plain VALUES (1, 1)",
+        ["SAVEPOINT s", "CREATE UNIQUE INDEX by_x ON plain(x)", "ROLLBACK TO s"],
+        ["INSERT INTO plain VALUES (1, 1)"],
+    ),
     "undone insert": (
         "INSERT INTO plain VALUES (1, 1)",
         ["SAVEPOINT s", "INSERT INTO plain VALUES (1, 1)", "ROLLBACK TO s"],
@@ -89,9 +94,14 @@ def test_a_change_is_a_conflict(one: Connection, other: Connection, case: str) -
         one.commit()
 
 
-def test_keys_that_sqlite_makes_for_many_rows(one: Connection, other: Connection) -> None:
+@pytest.mark.parametrize("more", [0, 200])
+@pytest.mark.parametrize("key", ["NULL", ":key"])
+def test_keys_that_sqlite_makes_for_many_rows(
+    one: Connection, other: Connection, key: str, more: int
+) -> None:
     with one.pipeline():
-        one.executemany("INSERT INTO u (name) VALUES (?)", [("a",), ("b",)])
+        rows = [{"key": None, "name": str(name)} for name in ("a", "b", *range(more))]
+        one.executemany(f"INSERT INTO u (id, name) VALUES ({key}, :name)", rows)
     assert query(one, "SELECT id FROM u WHERE name = 'b'") == [(2,)]
     other.execute("INSERT INTO u (name) VALUES ('c')")
     with pytest.raises(SerializationError):
@@ -104,6 +114,18 @@ def test_rows_that_are_copied_to_a_new_table(one: Connection, other: Connection,
     one.execute(NEW)
     assert one.execute(f"INSERT INTO new SELECT {rows}").rowcount == 1
     assert one.execute("INSERT INTO new (a) VALUES (2)").lastrowid == 2
+
+
+def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> None:
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute(NEW)
+    one.execute("CREATE TABLE start (n)")
+    one.execute(
+        "CREATE TRIGGER g AFTER INSERT ON start BEGIN "
+        "INSERT INTO new SELECT 1, 1, 1 FROM (SELECT 1 AS a) JOIN t USING (a); END"
+    )
+    one.execute("INSERT INTO start VALUES (1)")
+    assert one.execute("DELETE FROM new").rowcount == 1
 
 
 def test_an_undone_insert_among_too_many_rows_to_keep(
