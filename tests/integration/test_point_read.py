@@ -9,13 +9,17 @@ from itertools import groupby
 from pathlib import Path
 from types import FrameType
 
+import pytest
+
 import pyrqlite
 from tests.servers import RunningServer
 
 PACKAGE = Path(pyrqlite.__file__).parent
 
 
-def test_calls_and_files(server: RunningServer) -> None:
+def test_calls_and_files(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Other tests register adapters for int, and the process looks for one from then on.
+    monkeypatch.setattr("pyrqlite._sql.parameters.AS_THEY_ARE", {int})
     # A generator that is resumed has the same frame, and so counts once.
     frames: dict[FrameType, str] = {}
 

@@ -56,8 +56,8 @@ FAILING = {
     "a copy has only what is committed": "*.test_table_dump *.test_table_dump_filter",
     "a copy is complete before the callback of backup() is called, and has free pages": """
         BackupTests.test_modifying_progress BackupTests.test_progress""",
-    "a Row is a tuple, and knows upper and lower case in all alphabets": """
-        *.test_sqlite_row_hash_cmp *.test_sqlite_row_index *.test_sqlite_row_index_unicode""",
+    "a Row is a tuple": """
+        *.test_sqlite_row_hash_cmp *.test_sqlite_row_index""",
     "names of files have to be Unicode": "*.test_open_*undecodable*",
     "a converter is also called for empty blobs": "*.test_convert_zero_sized_blob",
     "a connection that is called, as in connection('SELECT 1'), makes a statement of the C code": """
