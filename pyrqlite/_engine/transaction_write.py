@@ -22,7 +22,7 @@ from pyrqlite._engine.write import (
     returned,
     returning_text,
 )
-from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.messages import Result, item
 from pyrqlite._protocol.returning import makes_key, makes_rowid, pack_returning
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
@@ -199,7 +199,8 @@ def _predict_write(
         count = result.values[0][0]
         time = session.database.clock.read(answer.results[0])
         log.observe(write.observation(time, [prediction.query], _answer_of, [result]))
-    write.items, write.effect = [_without_returning(prepared)], prediction.effect
+    write.items = [item(statement.without_returning, prepared.values)]  # its rows are known
+    write.effect = prediction.effect
     log.add(write)
     keys = prediction.effect.keys if prediction.effect is not None else ()
     outcome = Outcome(rowcount=count, lastrowid=keys[-1] if keys else None)
@@ -213,15 +214,6 @@ def _predict_write(
 
 def _answer_of(results: Sequence[Result]) -> ObservedRows:
     return [tuple(results[-1].check().values[0])]
-
-
-def _without_returning(prepared: Prepared) -> Item:
-    """Return the statement without its RETURNING, whose rows are known."""
-    statement = prepared.statement
-    text = statement.text
-    if statement.returning is not None:
-        text = text[: statement.tokens[statement.returning].start]
-    return item(text, prepared.values)
 
 
 # Dry runs

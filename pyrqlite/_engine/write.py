@@ -269,7 +269,7 @@ def listed_items(session: Session, prepared: PreparedRows) -> list[Item]:
     statement, size, limit = prepared.statement, 0, session.options.max_request_bytes
     sent = statement
     if statement.returning and statement.find("ORDER", "LIMIT", start=statement.returning) is None:
-        sent = parse_once(statement.text[: statement.tokens[statement.returning].start])
+        sent = parse_once(statement.without_returning)
     for row in prepared.rows:
         bound = bind(statement.placeholders.arrange(row), adapt)
         text = apply_templates(sent.text, sent.placeholders, bound.templates)

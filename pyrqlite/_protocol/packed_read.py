@@ -23,7 +23,7 @@ from typing import Any
 from pyrqlite._protocol.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
-from pyrqlite._sql.statement import Query, Statement, cached
+from pyrqlite._sql.statement import Query, Statement
 from pyrqlite.errors import DataError, OperationalError
 from pyrqlite.types import Value
 
@@ -141,7 +141,6 @@ def names_query(statement: Statement, width: int | None) -> str:
     return f"{text}\nLIMIT 0"
 
 
-@cached
 def columns_query(
     statement: Statement, packings: tuple[str, ...], *, with_version: bool = False
 ) -> str:

@@ -60,7 +60,7 @@ def _pack_returning(statement: Statement, schema: Schema) -> PackedReturning | N
     rowid = table.rowid_name if makes_rowid(statement, schema) else None
     if rowid is not None:
         values.append(_qualify(table, rowid))
-    head = statement.text[: statement.tokens[statement.returning].start]
+    head = statement.without_returning
     columns = tuple((cell.name, cell.declared) for cell in cells)
     text = f"{head}RETURNING json_array({','.join(values)})"
     return PackedReturning(text, columns, rowid is not None)

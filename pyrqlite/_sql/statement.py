@@ -81,6 +81,13 @@ class Statement:
         text = apply_templates(self.text, self.placeholders, bound.templates)
         return Query(self, parse_once(text), bound.values)
 
+    @property
+    def without_returning(self) -> str:
+        """The text before RETURNING; all of it if there is none."""
+        if self.returning is None:
+            return self.text
+        return self.text[: self.tokens[self.returning].start]
+
     def numbered(self, start: int, stop: int) -> str:
         """Return a part of the text with a number after each `?`, so that it can be repeated."""
         numbers = [

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from pyrqlite._sql.dml import parse_insert
-from pyrqlite._sql.identifiers import fold, is_name
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, closing
@@ -153,13 +153,7 @@ class Clauses:
     def _side(
         self, column: Sequence[Token], values: Sequence[Sequence[Token]], aliases: set[str]
     ) -> Equality | None:
-        if len(column) == 3 and column[1].text == "." and fold(column[0].name) in aliases:
-            column = column[2:]
-        if len(column) != 1 or not is_name(column[0]):
-            return None
-        name = column[0].name
-        table = self._table
-        found = table.rowid_column if table.is_rowid(name) else table.column(name)
+        found = self._table.column_in(column, aliases)
         operands = [operand for operand in map(self._operand, values) if operand is not None]
         if found is None or len(operands) != len(values):
             return None

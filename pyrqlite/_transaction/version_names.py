@@ -148,7 +148,7 @@ def _analyse(statement: Statement, schema: Schema) -> _Analysis:
     returning = statement.returning
     returns_query = returning is not None and has_query(statement.tokens[returning:])
     if returning is not None and not returns_query:
-        text = text[: statement.tokens[returning].start]  # older SQLites do not know it
+        text = statement.without_returning  # older SQLites do not know it
     found = footprint(text, schema)
     if found is None:
         return _Analysis(UNKNOWN)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import bind_stored
-from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES
 from pyrqlite._sql.tokens import quote_name
 from pyrqlite.connection import Connection
 from pyrqlite.errors import ProgrammingError
@@ -19,7 +19,6 @@ Key = tuple[Any, ...]
 COPY = f"{INTERNAL_PREFIX}verify_"
 _MOST_ROWS = 5_000
 _MOST_BYTES = 1 << 20
-_ROWID_NAMES = ("rowid", "_rowid_", "oid")
 # Statistics are left out, since each node gathers its own.
 _TABLES = f"""
 SELECT t.name, t.wr,
@@ -119,6 +118,6 @@ def find_tables(connection: Connection, names: Sequence[str]) -> list[ComparedTa
 
 def _table(name: str, without_rowid: bool, columns: list[str], key: list[str]) -> ComparedTable:
     folded = [fold(column) for column in columns]
-    rowids = [rowid for rowid in _ROWID_NAMES if rowid not in folded]
+    rowids = [rowid for rowid in ROWID_NAMES if rowid not in folded]
     order = key if without_rowid else rowids[:1]
     return ComparedTable(name, tuple(order), tuple(columns), tuple(key), quote_name(name))
