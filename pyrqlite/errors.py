@@ -9,7 +9,6 @@ import warnings
 from collections.abc import Sequence
 from typing import NamedTuple
 
-_PAGE = "https://github.com/rqlite/pyrqlite/blob/main/docs/errors.md"
 _LOCKED = "database is locked"
 
 
@@ -41,10 +40,6 @@ class Error(sqlite3.Error):
     node: str | None = None
     sqlite_errorname: str | None = None  # type: ignore[assignment]  # not every error is SQLite's
     sqlite_errorcode: int | None = None  # type: ignore[assignment]
-
-    def __init__(self, *args: object) -> None:
-        super().__init__(*args)
-        self.add_note(f"What to do: {_PAGE}#{type(self).__name__.lower()}")
 
 
 class InterfaceError(Error, sqlite3.InterfaceError):
