@@ -75,7 +75,7 @@ class AsyncioTransport:
         )
         try:
             answer = await connection.send(
-                head.encode("latin-1") + body, request.method, request.timeout, request.watch
+                head.encode("latin-1") + body, request.timeout, request.watch
             )
         except (OSError, InvalidResponse) as error:
             connection.reset()
@@ -278,7 +278,7 @@ class _LoopConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._is_reset = False
         self._waiter: asyncio.Future[ParsedResponse] | None = None
-        self._parser = ResponseParser("")
+        self._parser = ResponseParser()
         # When data last moved either way, and for how long the next may take.
         self._active_at = 0.0
         self._idle_limit: float | None = None
@@ -287,14 +287,11 @@ class _LoopConnection(asyncio.Protocol):
         self._timer_at = 0.0
         self.gone: asyncio.Future[None] = loop.create_future()
 
-    async def send(
-        self, data: bytes, method: str, timeout: float | None, watch: Watch | None
-    ) -> ParsedResponse:
+    async def send(self, data: bytes, timeout: float | None, watch: Watch | None) -> ParsedResponse:
         """Send a request and return the response; raises OSError, InvalidResponse or TimeoutError."""
         assert self._transport is not None
         if not self._is_open:
             raise NotSent("the node has closed the connection")
-        self._parser = ResponseParser(method)
         self._waiter = self._loop.create_future()
         self._transport.write(data)
         self._unsent = self._transport.get_write_buffer_size()

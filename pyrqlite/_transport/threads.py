@@ -23,12 +23,7 @@ from urllib3.util.wait import wait_for_read
 from pyrqlite import _transport
 from pyrqlite._forks import with_lock
 from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, next_probe_delay, reason
-from pyrqlite._transport.http1 import (
-    InvalidResponse,
-    ParsedResponse,
-    ResponseParser,
-    parse_complete,
-)
+from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (
     PIECE,
     Download,
@@ -57,6 +52,7 @@ class _Connection:
         self._connection = connection
         self.sock: socket.socket = connection.sock
         self.close = connection.close
+        self._parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
         self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
         self._headers = f"\r\n{headers}\r\n"
@@ -91,10 +87,10 @@ class _Connection:
             self._wait(pause or 0.0, timeout, watch)
             self._set_timeout(timeout)
             piece = self.sock.recv(PIECE)
-        answer = parse_complete(piece, request.method)
+        answer = self._parser.feed(piece) if piece else self._parser.end()
         if answer is None:
             self._set_timeout(timeout)
-            answer = read_response(self.sock, request.method, piece)
+            answer = read_response(self.sock, self._parser)
         return answer
 
     def _write(self, request: Request, pause: float | None) -> None:
@@ -239,19 +235,16 @@ class InterruptibleTransport(Urllib3Transport):
         return True
 
 
-def read_response(sock: socket.socket, method: str, piece: bytes) -> ParsedResponse:
-    """Return the response that begins with `piece`; raises OSError or InvalidResponse if it is not complete."""
-    arriving = ResponseParser(method)
-    while True:
-        answer = arriving.feed(piece) if piece else arriving.end()
-        if answer is not None:
-            return answer
-        try:
-            piece = sock.recv(PIECE)
-        except ConnectionResetError:
-            if not arriving.is_refusal:
-                raise
-            piece = b""
+def read_response(sock: socket.socket, parser: ResponseParser) -> ParsedResponse:
+    """Feed the parser until it returns the response; raises OSError or InvalidResponse if that is not complete."""
+    try:
+        while piece := sock.recv(PIECE):
+            if (answer := parser.feed(piece)) is not None:
+                return answer
+    except ConnectionResetError:
+        if not parser.is_refusal:
+            raise
+    return parser.end()
 
 
 def read_download(sock: socket.socket, download: Download) -> ParsedResponse:

@@ -7,19 +7,18 @@ from contextlib import suppress
 
 import pytest
 
-from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse
-from pyrqlite._transport.io import PIECE
+from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.threads import read_response
 
 
-def received(*pieces: bytes, method: str = "POST") -> ParsedResponse:
+def received(*pieces: bytes) -> ParsedResponse:
     """What is read of a connection on which so much comes before it ends."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         for piece in pieces:
             theirs.sendall(piece)
         theirs.shutdown(socket.SHUT_WR)
-        return read_response(ours, method, ours.recv(PIECE))
+        return read_response(ours, ResponseParser())
 
 
 def test_what_comes_behind_an_answer_ends_the_connection() -> None:

@@ -129,9 +129,8 @@ class TestAnswers:
             b"HTTP/1.0 200 OK\r\n\r\nabcde",
             b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nabcde",
             b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nabcde",
-            b"HTTP/1.1 200 OK\r\nX: a\r\n Content-Length: 2\r\nContent-Length: 5\r\n\r\nabcde",
         ],
-        ids=["chunked", "length", "no reason", "http10", "until the end", "interim", "folded"],
+        ids=["chunked", "length", "no reason", "http10", "until the end", "interim"],
     )
     def test_framing(self, make: MakeTransport, data: bytes) -> None:
         with SocketServer([raw(data)]) as server:

@@ -17,9 +17,9 @@ Read = tuple[int, bytes, str | None] | type[Exception]
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
-def arrived(pieces: Sequence[bytes], method: str = "POST") -> ParsedResponse:
+def arrived(pieces: Sequence[bytes]) -> ParsedResponse:
     """What is made of these pieces, before the connection ends."""
-    arriving = ResponseParser(method)
+    arriving = ResponseParser()
     for piece in pieces:
         answer = arriving.feed(piece)
         if answer is not None:
@@ -27,9 +27,9 @@ def arrived(pieces: Sequence[bytes], method: str = "POST") -> ParsedResponse:
     return arriving.end()
 
 
-def by_us(pieces: Sequence[bytes], method: str) -> Read:
+def by_us(pieces: Sequence[bytes]) -> Read:
     try:
-        answer = arrived(pieces, method)
+        answer = arrived(pieces)
     except InvalidResponse:
         return InvalidResponse
     return answer.status, answer.body, answer.headers.get("x-a", "") or None
@@ -40,12 +40,12 @@ def cut(data: bytes, places: Sequence[int]) -> list[bytes]:
     return [data[start:end] for start, end in itertools.pairwise(ends) if start < end]
 
 
-def by_library(data: bytes, method: str) -> Read:
+def by_library(data: bytes) -> Read:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         theirs.sendall(data)
         theirs.shutdown(socket.SHUT_WR)
-        response = http.client.HTTPResponse(ours, method=method)
+        response = http.client.HTTPResponse(ours)
         try:
             response.begin()
             return response.status, response.read(), response.headers.get("x-a")
@@ -105,22 +105,18 @@ BODIES = st.sampled_from(
 PLACES = st.lists(st.integers(0, 200), max_size=6)
 
 
-@given(
-    FIRST_LINES, st.lists(HEADERS, max_size=4), BODIES, st.sampled_from(["POST", "HEAD"]), PLACES
-)
-@example(
-    b"HTTP/1.1 200 OK", [b"Transfer-Encoding: chunked"], b"5\r\nabcde\r\n0\r\n\r\n", "POST", []
-)
-@example(b"http/1.1 200 OK", [b"content-length:5"], b"abcde", "POST", [])
+@given(FIRST_LINES, st.lists(HEADERS, max_size=4), BODIES, PLACES)
+@example(b"HTTP/1.1 200 OK", [b"Transfer-Encoding: chunked"], b"5\r\nabcde\r\n0\r\n\r\n", [])
+@example(b"http/1.1 200 OK", [b"content-length:5"], b"abcde", [])
 def test_as_the_library_reads_it(
-    first: bytes, headers: Sequence[bytes], body: bytes, method: str, places: Sequence[int]
+    first: bytes, headers: Sequence[bytes], body: bytes, places: Sequence[int]
 ) -> None:
     """Where it takes something for an answer that leaves doubt, we may see none."""
     if first[9:12] in (b"204", b"304"):  # which has no body; the library would wait for chunks
         headers = [header for header in headers if not header.startswith(b"Transfer-Encoding")]
     data = b"\r\n".join([first, *headers, b"", body])
-    ours = by_us(cut(data, places), method)
-    assert ours in (by_library(data, method), InvalidResponse)
+    ours = by_us(cut(data, places))
+    assert ours in (by_library(data), InvalidResponse)
 
 
 @given(st.lists(st.binary(max_size=40), max_size=5), PLACES)
@@ -135,10 +131,39 @@ def test_chunks(chunks: Sequence[bytes], places: Sequence[int]) -> None:
             arrived([data[:end]])
 
 
-def test_a_length_beside_chunks_is_not_trusted_twice() -> None:
-    head = CHUNKED[:-2] + b"Content-Length: 1\r\n\r\n"
-    answer = arrived([head + b"1\r\na\r\n0\r\n\r\n"])
-    assert (answer.body, answer.reusable) == (b"a", False)
+def test_one_parser_reads_all_responses_of_a_connection() -> None:
+    parser = ResponseParser()
+    assert parser.feed(b"HTTP/1.1 503 No\r\nX-A: 1\r\nContent-Length: 1\r\n\r\na")
+    for _ in range(3000):  # their headers do not add up to the limit
+        answer = parser.feed(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        assert answer is not None
+        assert (answer.status, answer.body, answer.headers.get("x-a", "")) == (200, b"", "")
+    with pytest.raises(InvalidResponse):
+        parser.end()
+
+
+@pytest.mark.parametrize("rest", [b"x", b"HT", b"HTTP/1.1 204 No\r\n\r\n"])
+def test_bytes_after_a_response_end_the_connection(rest: bytes) -> None:
+    answer = arrived([CHUNKED + b"1\r\na\r\n0\r\n\r\n" + rest])
+    assert (answer.status, answer.body, answer.reusable) == (200, b"a", False)
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, MemoryError])
+def test_errors_in_callbacks_keep_their_class(kind: type[BaseException]) -> None:
+    class Failing(ResponseParser):
+        def on_body(self, body: bytes) -> None:
+            raise kind
+
+    with pytest.raises(kind):
+        Failing().feed(CHUNKED + b"1\r\na")
+
+
+def test_an_error_that_the_caller_handles_is_not_raised_again() -> None:
+    try:
+        raise LookupError
+    except LookupError:
+        with pytest.raises(InvalidResponse):
+            arrived([b"HTTP/1.1 101 Switching\r\n\r\n"])
 
 
 @given(PLACES)
@@ -165,6 +190,7 @@ def test_the_same_wherever_it_is_cut(places: Sequence[int]) -> None:
         b"HTTP/1.1 200 OK\r\nContent-Length: \xb2\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nContent-Length: " + b"1" * 5000 + b"\r\n\r\n",
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
+        CHUNKED[:-2] + b"Content-Length: 1\r\n\r\n",
         CHUNKED + b"five\r\n",
         CHUNKED + b"-1\r\n",
         CHUNKED + b"2\r\nabc\r\n",
@@ -175,7 +201,7 @@ def test_the_same_wherever_it_is_cut(places: Sequence[int]) -> None:
 )
 def test_nonsense_is_noticed_at_once(data: bytes) -> None:
     with pytest.raises(InvalidResponse):
-        ResponseParser("POST").feed(data)
+        ResponseParser().feed(data)
 
 
 def test_many_small_pieces_of_a_large_answer() -> None:
@@ -193,7 +219,6 @@ def test_many_small_pieces_of_a_large_answer() -> None:
         (b"HTTP/1.0 200 OK\r\nContent-Length: 1\r\n", False),
         (b"HTTP/1.0 200 OK\r\nContent-Length: 1\r\nConnection: Keep-Alive\r\n", True),
         (b"HTTP/1.1 200 OK\r\n", False),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 1\r\n", True),
     ],
 )
 def test_whether_the_connection_can_go_on(head: bytes, reusable: bool) -> None:

@@ -1,0 +1,34 @@
+#!/bin/sh
+# httptools 0.9.0: the error that a callback raises is only kept as `__context__` of HttpParserCallbackError.
+# If feed_data() is called in an `except` block, that is overwritten, and the callback's error is lost.
+# Output seen: ['ValueError'] ['LookupError']
+set -eu
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+python3 -m venv "$folder"
+"$folder/bin/pip" install -q httptools==0.9.0
+"$folder/bin/python" -I - <<'PYTHON'
+import httptools
+
+
+class Protocol:
+    def on_body(self, body):
+        raise ValueError
+
+
+def causes():
+    try:
+        httptools.HttpResponseParser(Protocol()).feed_data(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\na")
+    except httptools.HttpParserCallbackError as error:
+        while error := error.__cause__ or error.__context__:
+            yield type(error).__name__
+
+
+outside = list(causes())
+try:
+    raise LookupError
+except LookupError:
+    inside = list(causes())
+print(outside, inside)
+assert (outside, inside) == (["ValueError"], ["LookupError"])
+PYTHON
