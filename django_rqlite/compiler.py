@@ -39,7 +39,7 @@ class SQLCompiler(compiler.SQLCompiler):
         elif isinstance(node, Window) and _name(node.source_expression) in AGGREGATES:
             raise NotSupportedError(
                 f"{_name(node.source_expression)} is not a function of SQLite, and the SQL that replaces it "
-                "cannot have a window"
+                "cannot have a window: use it in a Subquery"
             )
         return super().compile(node)
 

@@ -159,7 +159,7 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
     head = struct.Struct(">4sc15x6l")
     magic, version, *counts = head.unpack_from(data)
     if magic != b"TZif":
-        raise ValueError("this is not a time zone file")
+        raise ValueError("this is not a time zone file: install tzdata again")
     width, place, footer = 4, head.size, ""
     if version != b"\0":  # the same data follows in 64 bits
         is_utc, is_std, leaps, times, types, chars = counts
@@ -182,7 +182,7 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
 def _rule(text: str) -> Rule:
     match = _RULE.fullmatch(text)
     if match is None:
-        raise ValueError(f"{text!r} is not a rule of a time zone")
+        raise ValueError(f"{text!r} is not a rule of a time zone: install tzdata again")
     standard = -_seconds(match[1])
     if match[3] is None:
         return Rule(standard)

@@ -9,11 +9,6 @@ myst_heading_anchors = 3
 myst_fence_as_directive = ["mermaid"]
 smartquotes = False  # a search for the text of an error has to find it
 html_theme = "furo"
-html_theme_options = {
-    "source_repository": "https://github.com/rqlite/pyrqlite",
-    "source_branch": "main",
-    "source_directory": "docs/",
-}
 autodoc_member_order = "bysource"
 autodoc_typehints = "none"  # signatures have them
 default_role = "literal"  # docstrings write `code` as Markdown does

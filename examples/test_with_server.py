@@ -1,4 +1,4 @@
-"""Tests against an embedded server: the fixtures come with `pip install 'pyrqlite[embedded]'`."""
+"""Tests against an embedded server: the fixtures come with the extra `embedded`."""
 
 from __future__ import annotations
 

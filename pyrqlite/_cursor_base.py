@@ -237,7 +237,9 @@ class BaseCursor(Generic[R]):
     def _result(self) -> Sequence[Any]:
         if self._rows is None:
             self._check_open()
-            raise ProgrammingError("there is no result: the last statement returned no rows")
+            raise ProgrammingError(
+                "there is no result: the last statement returned no rows; execute a query, or add RETURNING"
+            )
         return self._rows
 
     def _set_result(self, outcome: Outcome) -> None:

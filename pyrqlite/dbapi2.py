@@ -58,7 +58,8 @@ if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"
     # The older dialect asks for this module; it would let transactions pass for what they are not.
     raise ImportError(
         "the files of sqlalchemy-rqlite 2 stand in the place of those of pyrqlite 3, which brings the dialect. "
-        "Run: pip uninstall sqlalchemy-rqlite; then: pip install --force-reinstall --no-deps pyrqlite"
+        "Run: pip uninstall sqlalchemy-rqlite; then, in your clone of pyrqlite: "
+        "pip install --force-reinstall --no-deps ."
     )
 
 

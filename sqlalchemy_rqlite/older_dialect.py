@@ -19,5 +19,6 @@ def refuse_older_dialect() -> None:
     if int(found.partition(".")[0]) < 3:
         raise ImportError(
             f"{OLDER} {found} is installed, but pyrqlite has a dialect of its own, and they overwrite each other's "
-            f"files. Run: pip uninstall {OLDER}; then: pip install --force-reinstall --no-deps pyrqlite"
+            f"files. Run: pip uninstall {OLDER}; then, in your clone of pyrqlite: "
+            "pip install --force-reinstall --no-deps ."
         )

@@ -90,7 +90,10 @@ class Cluster:
                 return None
             node = node_from_url(translated)
         if node.scheme != "https" and self.nodes.seeds[0].scheme == "https":
-            raise ValueError(f"{node} is not https, as the nodes are that you named")
+            raise ValueError(
+                f"{node} is not https, as the nodes are that you named: "
+                "give that node a certificate, or use translate_address"
+            )
         return node
 
     def open_transport(self) -> Transport:

@@ -62,7 +62,9 @@ def document(response: Response) -> Any:
         return json.loads(response.body)
     except ValueError:
         start = response.body[:200].decode(errors="replace")
-        raise InternalError(f"{response.node}'s answer is not rqlite's: {start!r}") from None
+        raise InternalError(
+            f"{response.node}'s answer is not rqlite's: {start!r}; check the address"
+        ) from None
 
 
 def listed_nodes(response: Response) -> list[NodeInfo]:
@@ -70,4 +72,4 @@ def listed_nodes(response: Response) -> list[NodeInfo]:
     try:
         return [node_info(listed) for listed in document(response)["nodes"]]
     except (KeyError, TypeError, AttributeError):
-        raise InternalError("the node's list of nodes is not rqlite's") from None
+        raise InternalError("the node's list of nodes is not rqlite's: check the address") from None

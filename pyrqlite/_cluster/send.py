@@ -275,7 +275,10 @@ class _Failover:
         try:
             leader = self._cluster.node_at(location)
         except ValueError as problem:
-            text = f"{node} redirected to {location!r}, which cannot be followed: {problem}"
+            text = (
+                f"{node} redirected to {location!r}, which cannot be followed: {problem}; "
+                "check the leader's -http-adv-addr"
+            )
             raise self._with_attempts(OperationalError(text)) from problem
         if leader is None:
             return self._forward_by(node)

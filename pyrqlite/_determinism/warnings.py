@@ -67,9 +67,10 @@ def _varies(checks: Sequence[Tokens]) -> bool:
 _MESSAGES = {
     "trigger": f"trigger {{}} reads a clock, a random source or a time zone, and so writes other values on every "
     f"node, and others again when a node restarts: {_INSTEAD}",
-    "view": "view {} reads a clock, a random source or a time zone: what is written from it differs between nodes",
+    "view": "view {} reads a clock, a random source or a time zone: what is written from it differs between nodes; "
+    "bind the value instead",
     "check": "a CHECK of {} reads a clock, a random source or a time zone, and so one node may refuse what another "
-    "accepts",
+    "accepts: check the value in the program",
 }
 
 

@@ -37,7 +37,10 @@ def dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     failed = results[-1].error if results else None
     is_complete = len(results) == count
     if failed is None or len(results) > count or (is_complete and _ABORT not in failed):
-        raise InternalError("a dry run did not end as it must: it may have been applied")
+        raise InternalError(
+            "a dry run did not end as it must: it may have been applied. "
+            "Look whether the write took effect before you repeat it."
+        )
     if len(results) <= len(lead):
         results[-1].check()
     own = results[len(lead) : -1] if is_complete else results[len(lead) :]

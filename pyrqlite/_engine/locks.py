@@ -44,7 +44,10 @@ class _LockTimer:
             if lock_queue.age(first) > _FORGOTTEN_SECONDS:
                 return True
             error = statement_error("database is locked")  # programs compare the complete text
-            error.add_note(f"Others had the lock for longer than lock_timeout, {self._timeout} s.")
+            error.add_note(
+                f"Others had the lock for longer than lock_timeout, {self._timeout} s. "
+                "Keep transactions short, or raise it."
+            )
             raise error
         return False
 

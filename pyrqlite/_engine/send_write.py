@@ -433,7 +433,8 @@ class IdempotentWrite:
 
     def _unknown(self, error: Error) -> OutcomeUnknownError:
         unknown = OutcomeUnknownError(
-            "a write was sent, and whether it was applied, or may still be, cannot be found out: "
+            "a write was sent, and whether it was applied, or may still be, cannot be found out. "
+            "Look whether it took effect before you repeat it. The cause: "
             f"{error.__cause__ or error}"
         )
         unknown.node, unknown.attempts = error.node, tuple(self._attempts)

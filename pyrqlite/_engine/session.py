@@ -57,7 +57,9 @@ class CallOptions:
     def __post_init__(self) -> None:
         check_timeout("timeout", self.timeout)
         if not isinstance(self.at_least, (int, type(None))):
-            raise InterfaceError(f"at_least={self.at_least!r} is not a number of last_write()")
+            raise InterfaceError(
+                f"at_least={self.at_least!r} is not a number of last_write(): pass the int that it returned"
+            )
         kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
         object.__setattr__(self, "read_kind", kind)
         object.__setattr__(self, "read_query", self._read_query())

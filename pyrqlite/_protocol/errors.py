@@ -110,12 +110,12 @@ def statement_error(text: str) -> errors.DatabaseError:
 
 
 _STATUS_ADVICE = {
-    403: "something between here and the node forbids this request",
+    403: "something between here and the node forbids this request: check the rules of the proxy",
     404: "is this the HTTP address of an rqlite node, and does it run a version that has this?",
     405: "is this the HTTP address of an rqlite node?",
-    408: "the queue did not take the write in time; it may still be applied",
+    408: "the queue did not take the write in time; it may still be applied, so look before you repeat it",
     413: "something between here and the node limits the size of requests: send less at a time",
-    431: "the request's address is too long",
+    431: "the request's address is too long: name fewer tables or options",
     503: "no leader: is a majority of the nodes up?",
 }
 
@@ -164,7 +164,8 @@ def http_error(status: int, body: str, node: str, target: str = "") -> errors.Da
     error: errors.DatabaseError
     if status == 500 and "unsupported value" in said:
         error = errors.DataError(
-            f"{node} cannot send an infinite REAL in this form; if this was a write, it has been applied"
+            f"{node} cannot send an infinite REAL in this form; if this was a write, it has been applied. "
+            "Read the value as CAST(... AS TEXT)"
         )
     elif status == 401:
         error = _access_denied(said, node, target)

@@ -100,7 +100,9 @@ def parse_answer(body: bytes) -> Answer:
         ]
     except (ValueError, TypeError, KeyError, AttributeError):
         start = body[:200].decode(errors="replace")
-        raise InternalError(f"the node's answer is not rqlite's: {start!r}") from None
+        raise InternalError(
+            f"the node's answer is not rqlite's: {start!r}; check the address"
+        ) from None
     return Answer(results, data.get("error"))
 
 

@@ -72,7 +72,7 @@ def _pieces(template: Template) -> Iterator[tuple[str, str | None, list[object]]
         value, written = each.value, f"{{{each.expression}:{each.format_spec}}}"
         if each.conversion is not None:
             raise ProgrammingError(
-                f"{{{each.expression}!{each.conversion}}}: a statement has no conversions"
+                f"{{{each.expression}!{each.conversion}}}: a statement has no conversions; convert the value before"
             )
         if each.format_spec == "q" and is_template(value):
             yield from _pieces(value)

@@ -47,7 +47,7 @@ def _take(pieces: Iterable[bytes], download: Download) -> None:
     except LocalFailure:
         raise
     except Exception as error:  # any error of a damaged database
-        raise AnswerLost(f"the copy failed: {error}") from error
+        raise AnswerLost(f"the copy failed: {error}; check the free disk space") from error
 
 
 class _OtherProcess:
@@ -69,7 +69,7 @@ class _OtherProcess:
         # If it has ended, another program may have its port.
         is_stranger = response.status == 401 or not response.headers.get("x-rqlite-version", "")
         if is_closing or is_stranger:
-            raise NotSent("the process that has the file open is closing it")
+            raise NotSent("the process that has the file open is closing it: try again")
         return response._replace(node=node)
 
 
@@ -91,7 +91,9 @@ class _ThisProcess:
         except LocalFailure:
             raise
         except Exception as error:  # any error of a file that was damaged meanwhile
-            raise OperationalError(f"the database cannot be used: {reason(error)}") from error
+            raise OperationalError(
+                f"the database cannot be used: {reason(error)}; check the file, or restore a backup"
+            ) from error
         body = b""
         with closing(pieces):
             if request.download is None or status != 200:
@@ -146,7 +148,8 @@ class EmbeddedTransport:
             from rqlite_embedded import DatabaseInUse, open_database
         except ImportError as error:
             raise NotSupportedError(
-                f"the embedded server cannot be loaded ({error}): pip install 'pyrqlite[embedded]'"
+                f"the embedded server cannot be loaded ({error}): "
+                'in your clone of pyrqlite, run pip install ".[embedded]"'
             ) from error
         try:
             return _ThisProcess(self._options, open_database(self._path, **self._settings))

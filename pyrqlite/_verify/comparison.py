@@ -280,7 +280,7 @@ class _Comparison:
             except ProgrammingError:  # there is no such table
                 if waited >= self._wait:
                     raise _LateError(
-                        f"it is late: it did not apply a write in {self._wait:g} seconds"
+                        f"it is late: it did not apply a write in {self._wait:g} seconds; raise `wait`"
                     ) from None
             time.sleep(pause)
             waited += pause

@@ -178,7 +178,9 @@ def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
                 with gzip.open(file) as packed:
                     file = stack.enter_context(_temporary_copy(packed))
             except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-                raise ProgrammingError(f"{name} cannot be decompressed: {error}") from None
+                raise ProgrammingError(
+                    f"{name} cannot be decompressed: {error}; copy it again, or take another backup"
+                ) from None
         elif regular:
             _check_no_journal(name)
         yield _inspect(file, name, check=check)

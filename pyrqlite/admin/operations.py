@@ -43,7 +43,9 @@ def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInf
     target = f"/leader?timeout={duration(wait)}"
     found = document((yield from _get(session, None, target, timeout)))
     if not isinstance(found, dict):
-        raise InternalError(f"the leader is not described as rqlite does: {found!r}")
+        raise InternalError(
+            f"the leader is not described as rqlite does: {found!r}; check the address"
+        )
     return node_info(found)
 
 
@@ -85,7 +87,7 @@ def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
     if "cannot step down to the current Leader" in said:
         return with_origin(error, ProgrammingError(f"{to!r} is the leader already"))
     if "cannot find peer" in said:
-        text = "the leader cannot step down: there is no other voter to lead"
+        text = "the leader cannot step down: there is no other voter to lead; add one first"
         return with_origin(error, OperationalError(text))
     error.args = (
         f"the answer to the step-down was lost or says little ({said or error}): another node may lead by now, "
@@ -191,7 +193,9 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
     except ValueError as error:
         raise InterfaceError(f"{at!r} names no node: {error}; write http://host:4001") from None
     if node is None:
-        raise InterfaceError(f"`translate_address` leaves out {at!r}")
+        raise InterfaceError(
+            f"`translate_address` leaves out {at!r}: let it return an address, or choose another node"
+        )
     if node.scheme == "http" and session.options.is_secure:
         raise InterfaceError(
             f"{node} has no TLS, unlike the cluster: nothing is sent there; write https://"

@@ -31,18 +31,18 @@ NOT_RUN = {
     "sudo systemctl ": "needs root and systemd; test_cluster_pages.py starts the nodes of the unit",
     "sudo install ": "needs root",
     "curl -L https://github.com/": "needs the internet",
-    "pip install ": "needs the internet; test_extras_exist checks the names",
+    "pip install ": "slow; test_installation.py runs the README's, test_extras_exist checks the others",
     "pip uninstall ": "would change the environment of the tests",
     "python3 -m venv ": "the environment would stay empty without pip install",
     "source .venv/bin/activate": "needs that environment",
     "mkdir site && ": "each test has its own folder",
     "mkdir notes && ": "each test has its own folder",
-    "make demo ": "installs packages; test_example_programs.py runs the demo",
-    "make test ": "would run itself",
+    "export PATH=": "needs the download of rqlite",
 }
 # How a command begins, and what runs it.
 RUN_ELSEWHERE = {
     "python -m pyrqlite cluster": "tests/integration/test_local_cluster.py",
+    "python examples/demo.py": "tests/integration/test_installation.py",
     "harlequin ": "test_harlequin",
     "curl -X DELETE http://host1": "test_repair",
     "curl -X POST http://host1": "test_repair",
@@ -115,11 +115,18 @@ def test_listed_commands_exist() -> None:
         assert any(line.startswith(start) for line in lines), start
 
 
+def test_readme_links_each_guide() -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    links = {ROOT / link for link in re.findall(r"\]\(([\w./-]+)[#)]", readme)}
+    assert {*ROOT.glob("docs/guides/*.md")} <= links
+    assert [link for link in links if not link.exists()] == []
+
+
 def test_extras_exist() -> None:
     config = ConfigParser()
     config.read(ROOT / "setup.cfg")
     for page in ALL_PAGES:
-        for extras in re.findall(r"pyrqlite\[(.*?)\]", page.read_text(encoding="utf-8")):
+        for extras in re.findall(r"pip install \S+\[(.*?)\]", page.read_text(encoding="utf-8")):
             assert {*extras.split(",")} <= {*config["options.extras_require"]}, page
 
 

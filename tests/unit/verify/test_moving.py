@@ -87,7 +87,10 @@ class TestLag:
         cluster[3].slow = True
         report = cluster.verify()
         assert cluster[3].applied == 1
-        assert report.nodes[2].problem == "it is late: it did not apply a write in 5 seconds"
+        assert (
+            report.nodes[2].problem
+            == "it is late: it did not apply a write in 5 seconds; raise `wait`"
+        )
         assert not report.differing_nodes
         assert not report.equal
 

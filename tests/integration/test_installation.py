@@ -1,0 +1,86 @@
+"""Follow the README as a new user does: in a fresh copy of the repository, with an empty environment."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from pyrqlite.local_cluster import LocalCluster
+from tests.docs.pages import steps
+
+ROOT = Path(__file__).parents[2]
+
+pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell")
+
+
+def block(part: str) -> str:
+    """Return the first block of the README that contains a text."""
+    return next(step.text for step in steps(ROOT / "README.md") if part in step.text)
+
+
+def shell(commands: str, folder: Path) -> str:
+    """Run commands, and return what they print. They do not see the packages of the tests."""
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    python = Path(sys.base_prefix, "bin")
+    environment["PATH"] = f"{python}{os.pathsep}{environment['PATH']}"
+    environment["PIP_CONSTRAINT"] = (ROOT / "constraints.txt").as_uri()
+    # If the commands fail to activate their environment, pip must not change another one.
+    environment["PIP_REQUIRE_VIRTUALENV"] = "1"
+    done = subprocess.run(
+        ["bash", "-ec", commands],
+        cwd=folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=600,
+    )
+    assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def source_files() -> list[str]:
+    names = shell("git ls-files --cached --others --exclude-standard", ROOT).splitlines()
+    return [name for name in names if (ROOT / name).is_file()]
+
+
+@pytest.fixture(scope="module")
+def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of the repository, after the README's installation."""
+    folder = tmp_path_factory.mktemp("clone")
+    for name in source_files():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, folder / name)
+    shell(block("pip install"), folder)
+    return folder
+
+
+def test_example_runs_twice_and_tour_runs(clone: Path, tmp_path: Path) -> None:
+    activate = f"source '{clone}/.venv/bin/activate'\n"
+    # Outside of the clone, Python finds only what was installed.
+    (tmp_path / "example.py").write_text(block("import pyrqlite"), encoding="utf-8")
+    for _ in range(2):
+        assert shell(activate + "python example.py", tmp_path) == "Sirius -1.46\n"
+    assert "rows read" in shell(activate + block("demo.py\n"), clone)
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_tour_runs_on_three_nodes(clone: Path) -> None:
+    with LocalCluster(3) as cluster:
+        commands = block("demo.py http").replace("http://localhost:4001", cluster.nodes[0].url)
+        assert "rows read" in shell(commands, clone)
+
+
+def test_nothing_sends_users_to_the_older_package() -> None:
+    """Our name on PyPI and on GitHub is another project's. Only a pinned version means that one on purpose."""
+    older = re.compile(
+        r"""pip install (-\S+ )*["']?pyrqlite(?![=\w-])|github\.com/rqlite/pyrqlite"""
+    )
+    texts = {name: (ROOT / name).read_text("utf-8", "replace") for name in source_files()}
+    assert [name for name, text in texts.items() if older.search(text)] == []
