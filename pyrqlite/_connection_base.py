@@ -70,11 +70,12 @@ class BaseConnection(Generic[R]):
         # How statements are sent unless a cursor or a call says otherwise.
         self.defaults = call_options(self.options)
         self._work = _work(self.options)
-        database = self._acquire()
-        self._session: Session | None = Session(
-            database, database.cluster, self.options, ConnectionState(), self._work
-        )
+        self._session: Session | None = self._new_session()
         with_lock(self, BaseConnection._leave_writes_to_parent)
+
+    def _new_session(self) -> Session:
+        database = self._acquire()
+        return Session(database, database.cluster, self.options, ConnectionState(), self._work)
 
     def _acquire(self) -> Database:
         """Return the database, with a transport to its nodes."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, TypedDict, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, TypedDict, overload
 
 from pyrqlite._engine.execute import execute, execute_many, execute_script
 from pyrqlite._engine.session import CallOptions, Outcome, pending_writes
@@ -38,16 +38,8 @@ class StatementOptions(TypedDict, total=False):
     at_least: int | None
     timeout: float | None
     freeze: bool
-
-
-def older_options(
-    options: StatementOptions, queue: bool, wait: bool, consistency: str | None = None
-) -> StatementOptions:
-    """Add the arguments that the 2.x releases had to the options of a call."""
-    found: dict[str, Any] = {"queue": queue, "wait": wait, **options}
-    if consistency is not None:
-        found.setdefault("level", consistency)
-    return cast(StatementOptions, found)
+    queue: bool
+    wait: bool
 
 
 class BaseCursor(Generic[R]):
@@ -251,10 +243,14 @@ class BaseCursor(Generic[R]):
         detect_types = self._connection.options.detect_types
         self._columns, self._detect_types = outcome.columns, detect_types
         try:
-            self._rows = _converted(outcome, detect_types) if detect_types else outcome.rows
+            self._rows = self._convert(outcome)
         except Exception:
             pending_writes.set(())  # a converter failed: nothing was interrupted
             raise
+
+    def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
+        """Return the rows of an outcome, with the values that the converters make."""
+        return _converted(outcome, self._detect_types) if self._detect_types else outcome.rows
 
     def _make_rows(self, rows: list[Any]) -> list[R]:
         factory = self.row_factory

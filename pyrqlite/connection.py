@@ -150,11 +150,8 @@ class Connection(BaseConnection[R]):
         """
         return self.run(last_write(self.session))
 
-    def ping(self, reconnect: bool = True) -> None:
-        """Ask the cluster whether it answers; OperationalError if it does not.
-
-        `reconnect` has no effect. The 2.x releases had it; sockets are opened again when they are needed.
-        """
+    def ping(self) -> None:
+        """Ask the cluster whether it answers; OperationalError if it does not."""
         self.execute("SELECT 1")
 
     def pipeline(self) -> AbstractContextManager[None]:

@@ -1,5 +1,5 @@
 """PEP 249's tree of errors. Each class is also the class of that name in `sqlite3`, so that code written
-for the standard library (or for this driver's 2.x releases, which raised those) still catches them."""
+for the standard library still catches them."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ import decimal
 import sqlite3
 import time
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from pyrqlite.errors import ProgrammingError
@@ -124,14 +124,19 @@ def _plain(value: Value) -> Value:
     return value if value is None or type(value) is int else int(value)
 
 
+def converter_names(name: str, declared: str, detect_types: int) -> Iterator[str]:
+    """Yield the names under which `detect_types` looks for the converter of a column, the best first."""
+    if detect_types & PARSE_COLNAMES and "[" in name:
+        yield name.partition("[")[2].partition("]")[0].upper()
+    if detect_types & PARSE_DECLTYPES and declared:
+        yield declared.partition("(")[0].partition(" ")[0].upper()
+
+
 def converter_for(name: str, declared: str, detect_types: int) -> Converter | None:
     """The converter registered for a column, if `detect_types` asks for one."""
-    if detect_types & PARSE_COLNAMES and "[" in name:
-        found = converters.get(name.partition("[")[2].partition("]")[0].upper())
-        if found is not None:
-            return found
-    if detect_types & PARSE_DECLTYPES and declared:
-        return converters.get(declared.partition("(")[0].partition(" ")[0].upper())
+    for each in converter_names(name, declared, detect_types):
+        if each in converters:
+            return converters[each]
     return None
 
 

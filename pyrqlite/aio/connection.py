@@ -174,11 +174,8 @@ class AsyncConnection(BaseConnection[R]):
         """
         return await self.run(last_write(self.session))
 
-    async def ping(self, reconnect: bool = True) -> None:
-        """Ask the cluster whether it answers; OperationalError if it does not.
-
-        `reconnect` has no effect. The 2.x releases had it; sockets are opened again when they are needed.
-        """
+    async def ping(self) -> None:
+        """Ask the cluster whether it answers; OperationalError if it does not."""
         await self.execute("SELECT 1")
 
     async def lock(self, name: str) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from itertools import cycle
 from typing import TYPE_CHECKING
 
-from pyrqlite._cursor_base import BaseCursor, StatementOptions, older_options
+from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite.row import R
@@ -35,9 +35,6 @@ class AsyncCursor(BaseCursor[R]):
         self,
         operation: str | Template,
         parameters: Parameters | None = None,
-        queue: bool = False,
-        wait: bool = False,
-        consistency: str | None = None,
         **options: Unpack[StatementOptions],
     ) -> Self:
         """Run one statement and return this cursor.
@@ -46,13 +43,11 @@ class AsyncCursor(BaseCursor[R]):
         `parameters`: a sequence for `?`, `?1` and `:1`, a mapping for `:name`, `@name` and `$name`.
         `queue=True` hands a write to the node's queue: there is no result, and no promise that it is durable;
         with `wait=True` the call returns once the write was applied. `options` replace those of the connection
-        for this call; `consistency` is an older name of `level`.
+        for this call.
 
         Raises ProgrammingError, before anything is sent, for more than one statement and for parameters that do
         not fit; IntegrityError, OperationalError and the other errors of PEP 249 if the statement fails.
         """
-        if queue or wait or consistency is not None:
-            options = older_options(options, queue, wait, consistency)
         if self._connection.options.local is not None and next(_lets_others_run):
             await asyncio.sleep(0)
         return await self._connection.run(self._execute(operation, parameters, options))
@@ -61,16 +56,12 @@ class AsyncCursor(BaseCursor[R]):
         self,
         operation: str,
         seq_of_parameters: Iterable[Parameters],
-        queue: bool = False,
-        wait: bool = False,
         **options: Unpack[StatementOptions],
     ) -> Self:
         """Run one INSERT, UPDATE or DELETE for each set of parameters and return this cursor.
 
         They are one request: all are applied, or none. `rowcount` is the sum of all.
         """
-        if queue or wait:
-            options = older_options(options, queue, wait)
         return await self._connection.run(self._executemany(operation, seq_of_parameters, options))
 
     async def executescript(self, sql_script: str) -> Self:

@@ -71,14 +71,35 @@ class OnRqlited(Compliance):
         self.use(rqlited_node.url)
 
 
+class Version2(Compliance):
+    """As in pyrqlite 2, it is no error to fetch without a result, or to go on after close()."""
+
+    driver = dbapi2
+
+    def test_close(self) -> None:
+        with pytest.raises(AssertionError, match="Error not raised"):
+            super().test_close()
+
+    def test_fetchone(self) -> None:
+        with pytest.raises(AssertionError, match="Error not raised"):
+            super().test_fetchone()
+
+    def test_fetchmany(self) -> None:
+        with pytest.raises(AssertionError, match="Error not raised"):
+            super().test_fetchmany()
+
+    def test_fetchall(self) -> None:
+        with pytest.raises(AssertionError, match="Error not raised"):
+            super().test_fetchall()
+
+
 class TestPyrqliteOnEmbedded(OnEmbedded):
     __test__ = True
     driver = pyrqlite
 
 
-class TestDbapi2OnEmbedded(OnEmbedded):
+class TestDbapi2OnEmbedded(Version2, OnEmbedded):
     __test__ = True
-    driver = dbapi2
 
 
 class TestAsyncioOnEmbedded(OnEmbedded):
@@ -96,9 +117,8 @@ class TestAsyncioOnRqlited(OnRqlited):
     driver = worlds.Module()
 
 
-class TestDbapi2OnRqlited(OnRqlited):
+class TestDbapi2OnRqlited(Version2, OnRqlited):
     __test__ = True
-    driver = dbapi2
 
 
 def test_suite_is_whole() -> None:

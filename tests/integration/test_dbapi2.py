@@ -3,15 +3,26 @@
 from __future__ import annotations
 
 import datetime
+import json
 import sqlite3
+import subprocess
+import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
 
 from pyrqlite import dbapi2
-from tests.servers import RunningServer
+from tests.integration.version_2 import calls
+from tests.rqlited import RqlitedNode
+from tests.servers import RunningServer, fresh
+
+CALLS = Path(calls.__file__)
+RECORDED = json.loads(CALLS.with_name("recorded.json").read_text())
+# Our results where they are not those of 2.2.3. docs/upgrade-from-2.md explains them.
+DIFFERENCES = json.loads(CALLS.with_name("differences.json").read_text())
 
 
 def address(server: RunningServer) -> dict[str, Any]:
@@ -24,6 +35,48 @@ def connection(server: RunningServer) -> Iterator[Any]:
     made = dbapi2.connect(**address(server))
     yield made
     made.close()
+
+
+def test_calls_have_the_results_of_version_2(server: RunningServer) -> None:
+    assert len(RECORDED) == len(calls.CALLS)
+    assert calls.results(**address(server)) == RECORDED | DIFFERENCES
+    assert not RECORDED.items() & DIFFERENCES.items()
+
+
+@pytest.mark.slow
+@pytest.mark.rqlited
+def test_version_2_has_the_recorded_results(rqlited_node: RqlitedNode, tmp_path: Path) -> None:
+    fresh(rqlited_node.url)
+    python = [str(tmp_path / "bin" / "python"), "-I"]
+    subprocess.run([sys.executable, "-m", "venv", tmp_path], check=True)
+    subprocess.run([*python, "-m", "pip", "install", "pyrqlite==2.2.3"], check=True)
+    where = urlsplit(rqlited_node.url).netloc.split(":")
+    assert json.loads(subprocess.check_output([*python, CALLS, *where])) == RECORDED
+
+
+def test_foreign_keys_that_stay_off_are_reported() -> None:
+    connection = dbapi2.connect(":memory:", embedded={"fk": False})
+    with pytest.warns(RuntimeWarning, match="-fk"):
+        connection.execute("PRAGMA foreign_keys=ON;")
+    assert connection.execute("PRAGMA foreign_keys").fetchone() == (0,)
+    connection.close()
+
+
+def test_database_in_memory_does_not_come_back_empty() -> None:
+    connection = dbapi2.connect(":memory:")
+    connection.close()
+    with pytest.raises(dbapi2.ProgrammingError, match="closed"):
+        connection.execute("SELECT 1")
+
+
+def test_several_statements_do_not_commit_a_transaction(connection: Any) -> None:
+    connection.execute("CREATE TABLE t (a)")
+    connection.execute("BEGIN")
+    connection.execute("INSERT INTO t VALUES (1)")
+    with pytest.raises(dbapi2.ProgrammingError):
+        connection.execute("INSERT INTO t VALUES (2); INSERT INTO t VALUES (3)")
+    connection.rollback()
+    assert connection.execute("SELECT * FROM t").fetchall() == []
 
 
 def test_example_of_the_readme(server: RunningServer) -> None:

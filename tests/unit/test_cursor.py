@@ -233,9 +233,9 @@ class TestOptions:
         assert all("level=linearizable" in target for target in self.targets(transport))
         cursor.execute("SELECT 4", level=None, freshness=None)
         assert not any("level=" in target for target in self.targets(transport))
-        cursor.execute("SELECT 5", (), False, False, "weak", freshness=None)
+        cursor.execute("SELECT 5", level="weak", freshness=None)
         assert all("&level=weak" in target for target in self.targets(transport))
-        cursor.execute("SELECT 6", consistency="strong", freshness=None)
+        cursor.execute("SELECT 6", level="strong", freshness=None)
         assert all("&level=strong" in target for target in self.targets(transport))
         connection.close()
 
@@ -253,7 +253,6 @@ class TestOptions:
         cursor = connection.cursor()
         for options in (
             {"level": "best"},
-            {"consistency": "best"},
             {"freshness": "soon"},
             {"freshness_strict": True},
         ):
@@ -288,5 +287,5 @@ class TestWaysIn:
 
     def test_ping(self, connection: Connection, transport: LocalTransport) -> None:
         connection.ping()
-        connection.ping(reconnect=False)
+        connection.ping()
         assert len(transport.requests) >= 2

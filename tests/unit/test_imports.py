@@ -88,6 +88,18 @@ def test_django_backend(file: Path) -> None:
     assert found - {"django_rqlite", "django", "pyrqlite", "tenacity"} - STANDARD == set()
 
 
+def test_nothing_imports_the_layer_for_version_2() -> None:
+    names = ("dbapi2", "connections", "cursors", "constants", "exceptions", "extensions")
+    layer = {f"pyrqlite.{name}" for name in names}
+    users = {
+        named(file)
+        for package in ("pyrqlite", "sqlalchemy_rqlite", "django_rqlite")
+        for file in files(package)
+        if any(module in layer for module, _ in imports(file))
+    }
+    assert users <= {f"pyrqlite/{name}.py" for name in names}
+
+
 def test_pytest_belongs_to_the_plugin_alone() -> None:
     users = [
         file.name

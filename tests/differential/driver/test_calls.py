@@ -9,7 +9,6 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from pyrqlite import dbapi2
 from tests import worlds
 from tests.differential.driver.calls import CALLS, Call, Observed
 
@@ -49,11 +48,4 @@ def test_pyrqlite(call: Call, url: str) -> None:
 def test_asyncio(call: Call, url: str) -> None:
     connection = worlds.connect(url, autocommit=True)
     compare(call, call.script(worlds.Module(), connection))
-    connection.close()
-
-
-@each_call
-def test_dbapi2(call: Call, url: str) -> None:
-    connection = dbapi2.connect(url)
-    compare(call, call.script(dbapi2, connection))
     connection.close()

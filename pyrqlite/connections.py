@@ -1,0 +1,92 @@
+"""The connection of pyrqlite 2. New code uses `pyrqlite.connect`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite import connection
+from pyrqlite.constants import UNLIMITED_REDIRECTS
+from pyrqlite.cursors import Cursor
+from pyrqlite.errors import ProgrammingError
+from pyrqlite.options import DEFAULT_PORT, Options, check_names
+from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
+
+if TYPE_CHECKING:
+    import ssl
+
+    from pyrqlite._engine.session import Session
+
+
+class Connection(connection.Connection):
+    """A connection that applies each statement at once: programs for version 2 need not call commit().
+
+    `scheme` is `http`, `https`, `:memory:` or a URL. `timeout` is in seconds; `connect_timeout` is its older name.
+    `options` takes the other options of `pyrqlite.connect`. If it is used after close(), it opens again.
+    """
+
+    _cursor_class = Cursor
+
+    def __init__(
+        self,
+        scheme: str | None = None,
+        host: str = "localhost",
+        port: int | str | None = DEFAULT_PORT,
+        ssl_context: ssl.SSLContext | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        connect_timeout: float | str | None = None,
+        timeout: float | str | None = None,
+        detect_types: int = 0,
+        max_redirects: int = UNLIMITED_REDIRECTS,
+        **options: Any,
+    ) -> None:
+        check_names(options)
+        self.timeout = self.connect_timeout = connect_timeout or timeout
+        options.setdefault("autocommit", True)
+        if scheme is not None:
+            options["target" if ":" in scheme else "scheme"] = scheme
+        if user is not None and password is not None:
+            options.update(user=user, password=password)
+        seconds = None if self.timeout is None else float(self.timeout)
+        port_of_scheme = 443 if scheme == "https" else 80
+        super().__init__(
+            Options(
+                host=host,
+                port=port_of_scheme if port is None else int(port),
+                ssl_context=ssl_context,
+                timeout=seconds,
+                connect_timeout=seconds,
+                detect_types=detect_types,
+                **options,
+            )
+        )
+        if self.options.is_embedded:
+            self.scheme, self.host, self.port = scheme, host, port
+        else:
+            node = self.options.nodes()[0]
+            self.scheme = node.scheme
+            self.host, self.port = (node.host, node.port) if "target" in options else (host, port)
+        self.ssl_context = ssl_context
+        # It limits nothing. Followers passed the requests of version 2 on, so even 0 reached the leader.
+        self.max_redirects = max_redirects
+        self.detect_types = self.options.detect_types
+        self.parse_decltypes = self.detect_types & PARSE_DECLTYPES
+        self.parse_colnames = self.detect_types & PARSE_COLNAMES
+
+    @property
+    def session(self) -> Session:
+        """The session; a new one after close(). An embedded server stays closed, since its data may be gone."""
+        if self.closed and not self.options.is_embedded:
+            with self._lock:
+                self._session = self._session or self._new_session()
+        return super().session
+
+    def execute(self, *arguments: Any, **options: Any) -> Any:
+        """Run one statement on a new cursor and return that: see `Cursor.execute`."""
+        return self.cursor().execute(*arguments, **options)
+
+    def ping(self, reconnect: bool = True) -> None:
+        """Raise OperationalError if no node answers; without `reconnect`, ProgrammingError after close()."""
+        if self.closed and not reconnect:
+            raise ProgrammingError("the connection is closed: ping(reconnect=True) opens it again")
+        super().ping()

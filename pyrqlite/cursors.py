@@ -1,0 +1,155 @@
+"""The cursor and the rows of pyrqlite 2. New code uses `pyrqlite.Cursor` and `pyrqlite.Row`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Self
+
+from pyrqlite import cursor, row
+from pyrqlite._sql.pragma import pragma_name
+from pyrqlite._sql.statement import StatementKind, parse, split
+from pyrqlite.errors import NotSupportedError, ProgrammingError, warn
+from pyrqlite.extensions import column_converter
+
+if TYPE_CHECKING:
+    from pyrqlite._engine.session import CallOptions, Outcome
+    from pyrqlite.connection import Connection
+
+
+class Row(row.Row):
+    """A tuple that is also a mapping from the names of the columns. An unknown name raises KeyError."""
+
+    def __getitem__(self, key: Any, /) -> Any:
+        if isinstance(key, (int, slice)):
+            return super().__getitem__(key)
+        if key not in self._names:
+            raise KeyError(key)
+        return super().__getitem__(self._names.index(key))
+
+    get = Mapping.get  # type: ignore[assignment]  # it catches KeyError
+    __eq__ = tuple.__eq__
+    __hash__ = tuple.__hash__
+    __repr__ = tuple.__repr__
+
+
+Mapping.register(Row)
+
+
+class Cursor(cursor.Cursor):
+    """A cursor that can be used after close(), and that fetches no rows if there is no result."""
+
+    def __init__(self, connection: Connection, options: CallOptions | None = None) -> None:
+        super().__init__(connection, options)
+        # Programs that came from `sqlite3` set its Row, which takes only its own cursors.
+        if self.row_factory in (None, sqlite3.Row):
+            self.row_factory = Row
+
+    def execute(  # type: ignore[override]  # the signature of version 2
+        self,
+        operation: str,
+        parameters: Any = None,
+        queue: bool = False,
+        wait: bool = False,
+        consistency: str | None = None,
+        **options: Any,
+    ) -> Self:
+        """Run one statement, or several writes without parameters as one transaction. Return this cursor.
+
+        `consistency` is the read level. The other arguments and the errors are those of `pyrqlite.Cursor.execute`.
+        """
+        _check_text(operation)
+        try:
+            statement = parse(operation)
+        except ProgrammingError:
+            # A script would commit the open transaction.
+            if parameters or self._is_transactional() or not _has_only_writes(operation):
+                raise
+            return self.executescript(operation)
+        if consistency:
+            options.setdefault("level", consistency)
+        if queue and statement.kind is StatementKind.WRITE:
+            options.update(queue=True, wait=wait)
+        try:
+            return super().execute(operation, _values(parameters), **options)
+        except NotSupportedError:
+            if (
+                statement.kind is not StatementKind.PRAGMA
+                or pragma_name(statement) != "foreign_keys"
+            ):
+                raise
+        # It had no effect in version 2 either, and pyDAL cannot connect if it fails.
+        warn("PRAGMA foreign_keys has no effect: start rqlited with -fk", RuntimeWarning)
+        return self
+
+    def executemany(  # type: ignore[override]  # the signature of version 2
+        self,
+        operation: str,
+        seq_of_parameters: Iterable[Any],
+        queue: bool = False,
+        wait: bool = False,
+        **options: Any,
+    ) -> Self:
+        """Run one write for each set of parameters and return this cursor. All are applied, or none."""
+        _check_text(operation)
+        rows = map(_values, seq_of_parameters)
+        return super().executemany(operation, rows, queue=queue, wait=wait, **options)
+
+    def close(self) -> None:
+        """Drop the rows."""
+        self._rows = None
+
+    @property
+    def rownumber(self) -> int:
+        """The index of the next row, from 0. It can be set."""
+        return self._position
+
+    @rownumber.setter
+    def rownumber(self, index: int) -> None:
+        self._position = index
+
+    def _is_transactional(self) -> bool:
+        return self._connection.in_transaction or self._connection.autocommit == 0
+
+    def _result(self) -> Sequence[Any]:
+        return self._rows or ()
+
+    def _begin(self, operation: Any, options: Mapping[str, Any]) -> CallOptions:
+        lastrowid = self.lastrowid  # it stays until the next INSERT
+        options_of_call = super()._begin(operation, options)
+        self.lastrowid = lastrowid
+        return options_of_call
+
+    def _set_result(self, outcome: Outcome) -> None:
+        lastrowid = self.lastrowid if outcome.lastrowid is None else outcome.lastrowid
+        super()._set_result(outcome)
+        self.lastrowid = lastrowid
+        self._names = tuple(name for name, _ in outcome.columns or ())  # with their [type]
+
+    def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
+        found = [column_converter(*column, self._detect_types) for column in outcome.columns or ()]
+        if not any(found):
+            return outcome.rows
+        return [
+            tuple(
+                value if convert is None or value is None else convert(value)
+                for convert, value in zip(found, values, strict=True)
+            )
+            for values in outcome.rows
+        ]
+
+
+def _check_text(operation: object) -> None:
+    if not isinstance(operation, str):
+        raise ValueError(f"a statement is a str, not {type(operation).__name__}")
+
+
+def _values(parameters: Any) -> Any:
+    """Take a text as a sequence of characters: programs write `("1")` for `("1",)`."""
+    return tuple(parameters) if isinstance(parameters, (str, bytes)) else parameters
+
+
+def _has_only_writes(script: str) -> bool:
+    """Return whether all statements are writes without a result: a script would drop their rows."""
+    kinds = (StatementKind.WRITE, StatementKind.DEFINITION)
+    return all(each.kind in kinds and each.returning is None for each in map(parse, split(script)))

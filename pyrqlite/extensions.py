@@ -1,0 +1,106 @@
+"""The adapters and converters of pyrqlite 2. New code uses `pyrqlite.types`.
+
+Version 2 converted what rqlited sends for a plain query, and rqlited rewrites times and truth values.
+The driver reads values as they are stored, so this module does both steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, MutableMapping
+from datetime import UTC, date, datetime, timedelta
+from functools import partial
+from typing import Any
+
+from pyrqlite import types
+from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES, register_adapter
+
+__all__ = [
+    "PARSE_COLNAMES",
+    "PARSE_DECLTYPES",
+    "adapters",
+    "converters",
+    "register_adapter",
+    "register_converter",
+]
+
+Converter = Callable[[Any], Any]
+
+_TIMES = {"DATE", "DATETIME", "TIMESTAMP"}
+# Converters of these names need no detect_types, and get values. All others get bytes.
+_NATIVE = {"BOOL", "FLOAT", "INTEGER", "NULL", "NUMBER", "REAL", *_TIMES}
+
+
+class _Adapters(MutableMapping[tuple[type, type], types.Adapter]):
+    """The adapters of the driver, with the keys of `sqlite3`: a type and PrepareProtocol."""
+
+    def __getitem__(self, key: tuple[type, type]) -> types.Adapter:
+        return types.adapters[key[0]]
+
+    def __setitem__(self, key: tuple[type, type], adapter: types.Adapter) -> None:
+        register_adapter(key[0], adapter)
+
+    def __delitem__(self, key: tuple[type, type]) -> None:
+        del types.adapters[key[0]]
+
+    def __iter__(self) -> Iterator[tuple[type, type]]:
+        return ((type_, types.PrepareProtocol) for type_ in types.adapters)
+
+    def __len__(self) -> int:
+        return len(types.adapters)
+
+
+def _to_bool(value: Any) -> Any:
+    return bool(value) if isinstance(value, int) else value
+
+
+def _to_float(value: Any) -> Any:
+    return float(value) if isinstance(value, int) else value
+
+
+def _to_date(text: str) -> date:
+    return datetime.fromisoformat(text).date()
+
+
+adapters = _Adapters()
+converters: dict[str, Converter] = {
+    "BOOL": _to_bool,
+    "FLOAT": _to_float,
+    "DATE": _to_date,
+    "DATETIME": lambda text: text.removesuffix("Z").replace("T", " "),
+    "TIMESTAMP": lambda text: datetime.fromisoformat(text.removesuffix("Z")),
+}
+
+
+def register_converter(type_string: str, function: Converter) -> None:
+    """Let `function` convert the values of columns of this type, for connections of `dbapi2`. NULL stays None."""
+    converters[type_string.upper()] = function
+
+
+def column_converter(name: str, declared: str, detect_types: int) -> Converter | None:
+    """Return what converts the values of a column, or None if they stay as they are stored."""
+    candidates = [*types.converter_names(name, declared, detect_types)]
+    if declared.upper() in _NATIVE:
+        candidates.append(declared.upper())
+    found = next((each for each in candidates if each in converters), None)
+    if found is None:
+        return _to_bool if declared.upper() == "BOOLEAN" else None
+    if found in _TIMES:
+        return partial(_convert_time, converter=converters[found])
+    if found in _NATIVE:
+        return converters[found]
+    return partial(types.convert, converter=converters[found])
+
+
+def _convert_time(value: Any, converter: Converter) -> Any:
+    """Give a time to a converter as rqlited writes it: `2024-01-02T03:04:05.6Z`. Return other values unchanged."""
+    try:
+        if isinstance(value, int):
+            milliseconds = value if abs(value) > 10**12 else value * 1000  # as rqlited guesses
+            time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=milliseconds)
+        else:
+            time = datetime.fromisoformat(value)
+    except (TypeError, ValueError, OverflowError):
+        return value
+    text = time.isoformat(timespec="microseconds")
+    local, zone = text[:26].rstrip("0").rstrip("."), text[26:]
+    return converter(local + (zone if time.utcoffset() else "Z"))
