@@ -79,10 +79,10 @@ class Cursor(cursor.Cursor):
             ):
                 raise
         # It had no effect in version 2 either, and pyDAL cannot connect if it fails.
-        warn("PRAGMA foreign_keys has no effect: start rqlited with -fk", RuntimeWarning)
+        warn("PRAGMA foreign_keys has no effect: start rqlited with -fk", UserWarning)
         return self
 
-    def executemany(  # type: ignore[override]  # the signature of version 2
+    def executemany(
         self,
         operation: str,
         seq_of_parameters: Iterable[Any],

@@ -82,7 +82,7 @@ class Options(Generic[R]):
         },
         repr=False,  # it may hold a password
     )
-    scheme: str = _cluster_option("`http`, `https` or `:memory:`.", "http")
+    scheme: str = _cluster_option("`http` or `https`.", "http")
     host: str = _cluster_option(
         "The host of a node, or several as `host:port,host:port`.", "localhost"
     )
@@ -267,7 +267,7 @@ class Options(Generic[R]):
     @property
     def is_embedded(self) -> bool:
         """Whether the server is the one in this process."""
-        in_memory = self.scheme == ":memory:" or (self.target or "").startswith(":memory:")
+        in_memory = (self.target or "").startswith(":memory:")
         return in_memory or self.embedded_path is not None
 
     def nodes(self) -> list[Node]:
@@ -303,8 +303,6 @@ def resolve(options: Options) -> Options:
     target = options.target
     if target is None or options.is_embedded:
         return options
-    if target in ("http", "https"):  # the old driver's first argument was the scheme
-        return dataclasses.replace(options, target=None, scheme=target)
     found = _from_url(target)
     for f in dataclasses.fields(options):
         given = getattr(options, f.name)
@@ -373,7 +371,7 @@ def _node(scheme: str, address: str, port: int) -> Node:
     except ValueError as error:
         raise InterfaceError(f"a host or port is not valid: {error}") from None
     if scheme not in ("http", "https"):
-        raise InterfaceError(f"the scheme {scheme!r} is not one of http, https, :memory:")
+        raise InterfaceError(f"the scheme {scheme!r} is not one of http, https")
     if not host or not re.fullmatch(r"[^\s/?#@\\]+", address):
         raise InterfaceError("a host has to be written as host, host:port or [address]:port")
     if not isinstance(port, int) or not 0 < (named if named is not None else port) < 65536:

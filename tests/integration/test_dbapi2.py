@@ -7,7 +7,7 @@ import json
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -17,7 +17,7 @@ import pytest
 from pyrqlite import dbapi2
 from tests.integration.version_2 import calls
 from tests.rqlited import RqlitedNode
-from tests.servers import RunningServer, fresh
+from tests.servers import RunningServer
 
 CALLS = Path(calls.__file__)
 RECORDED = json.loads(CALLS.with_name("recorded.json").read_text())
@@ -45,18 +45,20 @@ def test_calls_have_the_results_of_version_2(server: RunningServer) -> None:
 
 @pytest.mark.slow
 @pytest.mark.rqlited
-def test_version_2_has_the_recorded_results(rqlited_node: RqlitedNode, tmp_path: Path) -> None:
-    fresh(rqlited_node.url)
+def test_version_2_has_the_recorded_results(
+    rqlited_factory: Callable[[], RqlitedNode], tmp_path: Path
+) -> None:
+    node = rqlited_factory()  # not the shared one: the PRAGMA of version 2 stays on the server
     python = [str(tmp_path / "bin" / "python"), "-I"]
     subprocess.run([sys.executable, "-m", "venv", tmp_path], check=True)
     subprocess.run([*python, "-m", "pip", "install", "pyrqlite==2.2.3"], check=True)
-    where = urlsplit(rqlited_node.url).netloc.split(":")
+    where = urlsplit(node.url).netloc.split(":")
     assert json.loads(subprocess.check_output([*python, CALLS, *where])) == RECORDED
 
 
 def test_foreign_keys_that_stay_off_are_reported() -> None:
     connection = dbapi2.connect(":memory:", embedded={"fk": False})
-    with pytest.warns(RuntimeWarning, match="-fk"):
+    with pytest.warns(UserWarning, match="-fk"):
         connection.execute("PRAGMA foreign_keys=ON;")
     assert connection.execute("PRAGMA foreign_keys").fetchone() == (0,)
     connection.close()

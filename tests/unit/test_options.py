@@ -86,9 +86,6 @@ class TestAddresses:
     def test_keywords_fill_what_the_url_leaves_open(self) -> None:
         assert nodes("http://a,b:2", port=9) == [("http", "a", 9), ("http", "b", 2)]
 
-    def test_first_argument_may_be_the_scheme_as_in_2x(self) -> None:
-        assert nodes("https", host="h") == [("https", "h", 4001)]
-
     @pytest.mark.parametrize(
         "target",
         ["", "h", "h:4001", "ftp://h", "http:", "http://", "//h", "http:///x", "rqlite://h"],
@@ -473,7 +470,6 @@ class TestConnect:
 
     def test_embedded_targets(self) -> None:
         assert options(":memory:").is_embedded
-        assert options(scheme=":memory:").is_embedded
         assert options("file:some/dir").embedded_path == "some/dir"
         assert options(":memory:").embedded_path is None
         assert options("http://h").embedded_path is None
