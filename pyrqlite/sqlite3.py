@@ -155,8 +155,8 @@ class Connection(pyrqlite.Connection):
     # Copies of the database
 
     @contextmanager
-    def _copy(self) -> Iterator[sqlite3.Connection]:
-        """Open a copy of the database, without the tables of the driver.
+    def _backup_file(self) -> Iterator[str]:
+        """Copy the database to a temporary file.
 
         Raises ProgrammingError if a transaction is open, since its writes would be missing.
         """
@@ -165,16 +165,21 @@ class Connection(pyrqlite.Connection):
         with tempfile.TemporaryDirectory() as folder:
             file = os.path.join(folder, "copy.db")
             self.admin.backup(file, fmt="delete")
-            with closing(sqlite3.connect(file)) as copy:
-                own = copy.execute(
-                    "SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'trigger') "
-                    "AND substr(name, 1, ?) = ? ORDER BY type DESC",
-                    (len(pyrqlite.INTERNAL_PREFIX), pyrqlite.INTERNAL_PREFIX),
-                ).fetchall()
-                for kind, name in own:
-                    copy.execute(f"DROP {kind} {pyrqlite.quote_name(name)}")
-                copy.commit()
-                yield copy
+            yield file
+
+    @contextmanager
+    def _copy(self) -> Iterator[sqlite3.Connection]:
+        """Open a copy of the database, without the tables of the driver."""
+        with self._backup_file() as file, closing(sqlite3.connect(file)) as copy:
+            own = copy.execute(
+                "SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'trigger') "
+                "AND substr(name, 1, ?) = ? ORDER BY type DESC",
+                (len(pyrqlite.INTERNAL_PREFIX), pyrqlite.INTERNAL_PREFIX),
+            ).fetchall()
+            for kind, name in own:
+                copy.execute(f"DROP {kind} {pyrqlite.quote_name(name)}")
+            copy.commit()
+            yield copy
 
     def backup(self, target: Any, **options: Any) -> None:
         """Copy the database to a connection of `sqlite3`, or of this module. `options` are those of `sqlite3`."""
@@ -186,10 +191,12 @@ class Connection(pyrqlite.Connection):
                 copy.backup(image, **options)
                 target.admin.load(io.BytesIO(image.serialize()))
 
-    def iterdump(self, **options: Any) -> Iterator[str]:
-        """Return the SQL that makes the same database, in lines."""
-        with self._copy() as copy:
-            yield from copy.iterdump(**options)
+    def iterdump(self, *, filter: str | None = None) -> Iterator[str]:
+        """Yield the statements that make the same database. `filter` is a LIKE pattern for names."""
+        from pyrqlite.admin.dump import dump
+
+        with self._backup_file() as file:
+            yield from dump(file, like=filter or "%")
 
     def serialize(self) -> bytes:
         """Return the database as the bytes of a SQLite file."""

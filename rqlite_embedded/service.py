@@ -61,6 +61,8 @@ class Service:
         outcome = self.admit(method, target, lowered)
         if isinstance(outcome, Request):
             outcome.body, outcome.upload = body, upload
+            if upload is not None and not self.takes_files(outcome):
+                outcome.body, outcome.upload = b"".join(outcome.pieces()), None
             outcome = complete(self.respond(outcome))
         sent = {**self.headers, **outcome.headers}
         if outcome.content_type:

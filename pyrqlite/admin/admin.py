@@ -9,7 +9,15 @@ from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
 from pyrqlite._transaction import tracking
 from pyrqlite.admin import backups, operations
-from pyrqlite.admin.files import File, FileUpload, Progress, open_source, open_target
+from pyrqlite.admin.files import (
+    File,
+    FileUpload,
+    Progress,
+    open_source,
+    open_target,
+    temporary_file,
+    write_dump,
+)
 from pyrqlite.admin.operations import NodeChoice
 
 if TYPE_CHECKING:
@@ -124,9 +132,15 @@ class Admin:
 
         Raises:
             OperationalError: the backup is not complete.
+            ProgrammingError: one of `tables` does not exist.
+            NotSupportedError: SQL would not restore this database.
         """
         form = backups.BackupFormat(fmt, vacuum, compress, tables)
         with open_target(file) as target:
+            if fmt == "sql":
+                with temporary_file() as copy:
+                    self._run(backups.backup(self._session, form, copy, None, node, timeout))
+                    return write_dump(copy, target, tables, compress, progress)
             return self._run(backups.backup(self._session, form, target, progress, node, timeout))
 
     def load(
@@ -146,6 +160,7 @@ class Admin:
 
         Raises:
             ProgrammingError: the file is not SQLite's and not SQL, or not complete; nothing was sent.
+            NotSupportedError: the SQL would change the server's connection for good; nothing was sent.
             OutcomeUnknownError: the response was lost; the message says what may have happened.
         """
         operations.check_no_transaction(self._session, "the database is replaced")

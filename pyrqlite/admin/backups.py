@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import BinaryIO
-from urllib.parse import quote
 
 from pyrqlite._cluster.send import REDIRECT, send_request, unknown_outcome
 from pyrqlite._engine.session import Session, send_statements
 from pyrqlite._engine.write import invalidate_transactions
 from pyrqlite._protocol.errors import request_error
-from pyrqlite._protocol.messages import REQUEST, Item, parse_answer
+from pyrqlite._protocol.messages import EXECUTE, QUERY, REQUEST, Item, parse_answer
+from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transaction.driver_tables import CREATE, VERSIONS, create
 from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
-from pyrqlite.admin.checks import Check, DumpCheck, GzipCheck, SqliteCheck, check_complete
-from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile
+from pyrqlite.admin.checks import Check, GzipCheck, SqliteCheck, check_complete
+from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
 from pyrqlite.admin.operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin
 from pyrqlite.errors import (
     DatabaseError,
@@ -27,16 +27,13 @@ from pyrqlite.errors import (
     ProgrammingError,
 )
 
-_FORMS: dict[str, Callable[[], Check]] = {
-    "binary": SqliteCheck,
-    "delete": SqliteCheck,
-    "sql": DumpCheck,
-}
+_FORMS = ("binary", "delete", "sql")
 # Sent before the file: it changes nothing, needs the same permission, and only the leader answers it.
 _NOTHING = b"-- pyrqlite looks for the leader"
 # What a node answers with status 500 if it has loaded nothing.
 _NOT_LOADED = ("store not open", "store not ready", "timed out enqueuing operation")
 _LOAD = "/db/load?timeout=30s&redirect"
+_EXECUTE = f"{EXECUTE}{REDIRECT}"
 
 
 @dataclass(frozen=True)
@@ -59,23 +56,17 @@ class BackupFormat:
             )
         if isinstance(self.tables, str):
             raise InterfaceError("`tables` must be a list of names")
-        for table in self.tables:
-            if not table.strip() or "," in table or table != table.strip():
-                raise InterfaceError(
-                    f"the server does not accept the table name {table!r}: back up all tables"
-                )
 
     @property
     def target(self) -> str:
-        flags = [f"fmt={self.fmt}"]
-        flags += ["vacuum"] * self.vacuum + ["compress"] * self.compress
-        flags += [f"tables={quote(','.join(self.tables))}"] * bool(self.tables)
+        if self.fmt == "sql":  # the driver makes the SQL from a binary backup
+            return BackupFormat().target
+        flags = [f"fmt={self.fmt}"] + ["vacuum"] * self.vacuum + ["compress"] * self.compress
         return f"/db/backup?{'&'.join(flags)}"
 
     def check(self) -> Check:
-        """Return a check whether a backup in this format is complete."""
-        inner = _FORMS[self.fmt]()
-        return GzipCheck(inner) if self.compress else inner
+        """Return a check whether what the node sends is complete."""
+        return GzipCheck(SqliteCheck()) if self.compress and self.fmt != "sql" else SqliteCheck()
 
 
 def backup(
@@ -102,19 +93,37 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
     yield from send_request(
         session.cluster, Request("POST", _LOAD, _NOTHING, RequestKind.ADMIN, timeout)
     )
-    if not source.is_database:
-        yield from _drop_own_tables(session, [*filter(source.creates, CREATE)], timeout)
+    request = Request("POST", _LOAD, None, RequestKind.WRITE, timeout, upload=upload)
+    if source.script is not None:
+        if source.script.settings:
+            # /db/load stops at the first error, and a second request might come late or never. /db/execute goes on
+            # after an error, so one entry of the log runs the file and restores the settings.
+            cleanup = yield from _cleanup(session, source.script, timeout)
+            request = request._replace(target=_EXECUTE, upload=StatementsUpload(upload, cleanup))
+        yield from _drop_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
     try:
-        response = yield from send_request(
-            session.cluster, Request("POST", _LOAD, None, RequestKind.WRITE, timeout, upload=upload)
-        )
-        _check_loaded(response, source)
+        _check_loaded((yield from send_request(session.cluster, request)), source)
     except OutcomeUnknownError as error:
         raise _load_error(error, source) from error
     finally:
         session.database.expire_schema()
     yield from invalidate_transactions(session, timeout)
     upload.finish()
+
+
+def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flow[list[str]]:
+    """Return the statements that leave the server's connection as it was, whether the script fails or not."""
+    answer = yield from send_statements(
+        session,
+        f"{QUERY}&level=weak{REDIRECT}",
+        ["PRAGMA foreign_keys"],
+        timeout,
+        RequestKind.READ,
+    )
+    answer.results[0].check()
+    # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
+    rollback = ["SAVEPOINT cleanup; ROLLBACK"]
+    return rollback + script.cleanup(foreign_keys=bool(answer.results[0].values[0][0]))
 
 
 def _drop_own_tables(session: Session, tables: Sequence[str], timeout: float | None) -> Flow[None]:

@@ -7,21 +7,22 @@ from __future__ import annotations
 
 import gzip
 import io
-import mmap
+import json
 import os
 import shutil
-import sqlite3
 import stat
 import tempfile
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from pyrqlite._sql.script_file import ScriptFile, check_script
 from pyrqlite._transport.io import PIECE, LocalFailure
-from pyrqlite.admin.checks import Check, check_script, database_size, is_sqlite
+from pyrqlite.admin.checks import Check, database_size, is_sqlite
 from pyrqlite.errors import OperationalError, ProgrammingError
 
 File = str | os.PathLike[str] | BinaryIO
@@ -79,6 +80,47 @@ def _write(file: BinaryIO, piece: bytes) -> None:
         written = file.write(piece)
 
 
+@contextmanager
+def temporary_file() -> Iterator[BinaryIO]:
+    """Open an empty file that SQLite can open too. On Windows a NamedTemporaryFile does not allow that."""
+    with (
+        tempfile.TemporaryDirectory(prefix="pyrqlite-") as folder,
+        open(os.path.join(folder, "copy"), "w+b") as file,
+    ):
+        yield file
+
+
+def write_dump(
+    copy: BinaryIO,
+    target: BinaryIO,
+    tables: Sequence[str],
+    compress: bool,
+    progress: Progress | None,
+) -> int:
+    """Write the SQLite file `copy` to `target` as SQL, and return the number of bytes."""
+    from pyrqlite.admin.dump import dump
+
+    copy.flush()
+    done = 0
+    with closing(dump(copy.name, tables)) as statements:
+        for piece in _pieces(statements, compress):
+            _write(target, piece)
+            done += len(piece)
+            if progress is not None:
+                progress(done, None)
+    return done
+
+
+def _pieces(statements: Iterator[str], compress: bool) -> Iterator[bytes]:
+    packer, lines = zlib.compressobj(wbits=31), bytearray()
+    for statement in statements:
+        lines += f"{statement}\n".encode()
+        if len(lines) >= PIECE:
+            yield packer.compress(lines) if compress else bytes(lines)
+            lines.clear()
+    yield packer.compress(lines) + packer.flush() if compress else bytes(lines)
+
+
 class FileUpload:
     """Reads a file as it is sent.
 
@@ -116,6 +158,33 @@ class FileUpload:
             self._progress(self.size, self.size)
 
 
+class StatementsUpload:
+    """Sends a JSON array: a file of SQL as its first statement, and then the statements `after`."""
+
+    def __init__(self, upload: FileUpload, after: Sequence[str]) -> None:
+        self._upload = upload
+        self._pending = self._head = b'["'
+        self._tail = b'",' + json.dumps(after)[1:].encode()
+        self.size = self.left = len(self._head) + upload.source.json_size + len(self._tail)
+
+    def begin(self) -> None:
+        self._upload.begin()
+        self._pending, self.left = self._head, self.size
+
+    def read(self, most: int = PIECE) -> bytes:
+        if self.left and not self._pending:
+            self._pending = _escape(self._upload.read()) or self._tail
+        most = min(most, self.left)
+        piece, self._pending = self._pending[:most], self._pending[most:]
+        self.left -= len(piece)
+        return piece
+
+
+def _escape(piece: bytes) -> bytes:
+    """Return UTF-8 as it is written in a JSON string. The piece may end in the middle of a character."""
+    return json.dumps(piece.decode("latin-1"), ensure_ascii=False)[1:-1].encode("latin-1")
+
+
 @contextmanager
 def _local() -> Iterator[None]:
     """Mark errors of local files, so that no transport takes them for errors of the network."""
@@ -136,23 +205,28 @@ def _local_errors_raised() -> Iterator[None]:
 
 @dataclass(frozen=True)
 class SourceFile:
-    """A file to load. If `is_one_transaction`, all of its SQL is applied or nothing."""
+    """A file to load. For SQL, `script` says what it does, and `json_size` is its size inside of a JSON string."""
 
     file: BinaryIO
     name: str
     size: int
-    is_database: bool
-    is_one_transaction: bool = True
+    script: ScriptFile | None = None
+    json_size: int = 0
+
+    @property
+    def is_database(self) -> bool:
+        """Whether it is a SQLite file."""
+        return self.script is None
+
+    @property
+    def is_one_transaction(self) -> bool:
+        """Whether all of it is applied or nothing."""
+        return self.script is None or self.script.is_one_transaction
 
     def state(self) -> tuple[int, int]:
         """Return what changes if somebody writes to the file: its size and time."""
         found = os.fstat(self.file.fileno())
         return found.st_size, found.st_mtime_ns
-
-    def creates(self, table: str) -> bool:
-        """Return whether this SQL creates the table."""
-        with mmap.mmap(self.file.fileno(), 0, access=mmap.ACCESS_READ) as text:
-            return text.find(f"CREATE TABLE {table} ".encode()) >= 0
 
 
 @contextmanager
@@ -183,16 +257,28 @@ def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
                 ) from None
         elif regular:
             _check_no_journal(name)
-        yield _inspect(file, name, check=check)
+        source = _inspect(file, name, check=check)
+        if source.script is not None:
+            file.seek(0)
+            if source.script.skipped:
+                file = stack.enter_context(_temporary_copy(file))
+                _blank_out(file, source.script.skipped)
+            size = sum(len(_escape(piece)) for piece in iter(partial(file.read, PIECE), b""))
+            source = replace(source, file=file, json_size=size)
+        yield source
+
+
+def _blank_out(file: BinaryIO, places: Sequence[range]) -> None:
+    for place in places:
+        file.seek(place.start)
+        file.write(b" " * len(place))
+    file.flush()
+    file.seek(0)
 
 
 @contextmanager
 def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
-    # Not a NamedTemporaryFile: Windows would not let SQLite open it a second time.
-    with (
-        tempfile.TemporaryDirectory(prefix="pyrqlite-") as folder,
-        open(os.path.join(folder, "copy"), "w+b") as copy,
-    ):
+    with temporary_file() as copy:
         shutil.copyfileobj(file, copy, PIECE)
         copy.flush()
         copy.seek(0)
@@ -205,7 +291,7 @@ def _inspect(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
     if not head:
         raise ProgrammingError(f"{name} is empty")
     if not is_sqlite(head):
-        return SourceFile(file, name, size, False, check_script(file, name))
+        return SourceFile(file, name, size, check_script(file, name))
     wanted = database_size(head)
     if wanted is None or wanted > size:
         raise ProgrammingError(
@@ -215,7 +301,7 @@ def _inspect(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
         )
     if check:
         _check_sound(file.name, name)
-    return SourceFile(file, name, size, True)
+    return SourceFile(file, name, size)
 
 
 def _check_no_journal(name: str) -> None:
@@ -231,12 +317,19 @@ def _check_no_journal(name: str) -> None:
 
 def _check_sound(path: str, name: str) -> None:
     """Raise ProgrammingError if the file is damaged: it would stop every node for good."""
+    import apsw
+
+    uri = f"{Path(path).absolute().as_uri()}?immutable=1"
+    flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     try:
-        with closing(
-            sqlite3.connect(f"{Path(path).absolute().as_uri()}?mode=ro&immutable=1", uri=True)
-        ) as database:
-            problem = database.execute("PRAGMA quick_check(1)").fetchone()[0]
-    except sqlite3.Error as error:
+        with closing(apsw.Connection(uri, flags)) as database:
+            problem = database.execute("PRAGMA quick_check(1)").get
+    except apsw.SQLError as error:
+        raise ProgrammingError(
+            f"{name} cannot be checked for damage ({error}): nothing was sent. If it needs an extension that the "
+            "server has, load it with check=False."
+        ) from error
+    except apsw.Error as error:
         problem = str(error)
     if problem != "ok":
         raise ProgrammingError(

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
 from pyrqlite._transaction import tracking
 from pyrqlite.admin import backups, operations
-from pyrqlite.admin.files import File, FileUpload, Progress, open_source, open_target
+from pyrqlite.admin.files import (
+    File,
+    FileUpload,
+    Progress,
+    open_source,
+    open_target,
+    temporary_file,
+    write_dump,
+)
 from pyrqlite.admin.operations import NodeChoice
 
 if TYPE_CHECKING:
@@ -97,6 +106,11 @@ class AsyncAdmin:
         """Copy the database to a file, and return the number of bytes."""
         form = backups.BackupFormat(fmt, vacuum, compress, tables)
         async with _in_thread(open_target(file)) as target:
+            if fmt == "sql":
+                async with _in_thread(temporary_file()) as copy:
+                    await self._run(backups.backup(self._session, form, copy, None, node, timeout))
+                    write = partial(write_dump, copy, target, tables, compress)
+                    return await _write_in_thread(write, progress)
             return await self._run(
                 backups.backup(self._session, form, target, progress, node, timeout)
             )
@@ -129,6 +143,24 @@ class AsyncAdmin:
             await self._run(
                 backups.boot(self._session, FileUpload(source, progress), node, timeout)
             )
+
+
+async def _write_in_thread(write: Callable[[Progress], int], progress: Progress | None) -> int:
+    """Call `write` in a thread. A cancellation ends it when it next reports its progress."""
+    is_abandoned = False
+
+    def report(done: int, total: int | None) -> None:
+        if is_abandoned:
+            raise asyncio.CancelledError
+        if progress is not None:
+            progress(done, total)
+
+    writing = asyncio.ensure_future(asyncio.to_thread(write, report))
+    try:
+        return await asyncio.shield(writing)
+    finally:
+        is_abandoned = True
+        await asyncio.wait([writing])
 
 
 @asynccontextmanager

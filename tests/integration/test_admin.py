@@ -163,7 +163,7 @@ class TestRoundTrips:
         data = file.read_bytes()
         if "compress" in form:
             data = gzip.decompress(data)
-        assert data.startswith(b"PRAGMA" if form.get("fmt") == "sql" else b"SQLite format 3\0")
+        assert data.startswith(b"BEGIN" if form.get("fmt") == "sql" else b"SQLite format 3\0")
         connection.execute("DROP TABLE t")
         sent: list[tuple[int, int | None]] = []
         connection.admin.load(file, progress=lambda *seen: sent.append(seen))

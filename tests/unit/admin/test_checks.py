@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from pyrqlite.admin.checks import Check, DumpCheck, GzipCheck, SqliteCheck, check_complete
+from pyrqlite.admin.checks import Check, GzipCheck, SqliteCheck, check_complete
 from pyrqlite.errors import OperationalError
 
 MESSAGE = b"read tcp 127.0.0.1:4002: connection reset by peer\n"
@@ -33,9 +33,6 @@ def database(pages: int = 9, page_size: int = 4096) -> bytes:
         return file.read_bytes()
 
 
-DUMP = b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t (a);\nCOMMIT;\n"
-
-
 def fed(check: Check, data: bytes, step: int = 1000) -> Check:
     for start in range(0, len(data), step):
         check.feed(data[start : start + step])
@@ -45,9 +42,7 @@ def fed(check: Check, data: bytes, step: int = 1000) -> Check:
 KINDS: dict[str, tuple[Callable[[], Check], Callable[[], bytes]]] = {
     "binary": (SqliteCheck, database),
     "large pages": (SqliteCheck, lambda: database(4, 65536)),
-    "sql": (DumpCheck, lambda: DUMP),
     "binary, compressed": (lambda: GzipCheck(SqliteCheck()), lambda: gzip.compress(database())),
-    "sql, compressed": (lambda: GzipCheck(DumpCheck()), lambda: gzip.compress(DUMP)),
 }
 
 
@@ -92,7 +87,7 @@ def test_damaged_gzip() -> None:
     packed = bytearray(gzip.compress(os.urandom(5000)))
     packed[2000] ^= 0xFF
     with pytest.raises(OperationalError, match="cannot be decompressed"):
-        check_complete(fed(GzipCheck(DumpCheck()), bytes(packed)))
+        check_complete(fed(GzipCheck(SqliteCheck()), bytes(packed)))
 
 
 def test_total_is_known_from_the_header() -> None:

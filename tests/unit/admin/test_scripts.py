@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite.admin.checks import check_script
+from pyrqlite._sql.script_file import check_script
 from pyrqlite.errors import ProgrammingError
 
 TRIGGER = (
@@ -20,7 +20,7 @@ def check(tmp_path: Path, text: str | bytes) -> bool:
     file = tmp_path / "script.sql"
     file.write_bytes(text if isinstance(text, bytes) else text.encode())
     with file.open("rb") as opened:
-        return check_script(opened, "script.sql")
+        return check_script(opened, "script.sql").is_one_transaction
 
 
 @pytest.mark.parametrize(
@@ -65,6 +65,7 @@ def test_several_steps(tmp_path: Path, text: str) -> None:
         f"BEGIN; {TRIGGER}",
         "BEGIN; SAVEPOINT s; RELEASE s;",
         "SAVEPOINT s; ROLLBACK TO s;",
+        "SAVEPOINT s; SAVEPOINT t; RELEASE t;",
         "BEGIN; -- COMMIT;",
         "BEGIN; /* COMMIT;",
     ],
@@ -111,7 +112,7 @@ def test_large_statements_are_not_held(tmp_path: Path) -> None:
     tracemalloc.start()
     try:
         with file.open("rb") as opened:
-            assert check_script(opened, "script.sql")
+            assert check_script(opened, "script.sql").is_one_transaction
         most = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

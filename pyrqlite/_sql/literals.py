@@ -1,0 +1,36 @@
+"""Values as SQL that every version of SQLite reads back exactly."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from fractions import Fraction
+
+from pyrqlite._sql.tokens import quote_text
+
+_SCALE = 1 << 62
+
+
+def real_literal(value: float) -> str:
+    """Return SQL for a float that is not NaN."""
+    if math.isinf(value):
+        return "9e999" if value > 0 else "-9e999"
+    # SQLite may misread the last digit if the exponent is large. Scaling by a power of two is exact.
+    if abs(value) > 1e60:
+        return f"{real_literal(value / _SCALE)}*{_SCALE}"
+    if 0 < abs(value) < 1e-60:
+        return f"{real_literal(value * _SCALE)}/{_SCALE}"
+    # It may also round the wrong way if the digits are almost halfway between two floats.
+    gap = math.ulp(math.nextafter(value, 0))
+    is_safe = abs(Fraction(repr(value)) - Fraction(value)) <= 0.48 * gap
+    return repr(value) if is_safe else f"{value:.16e}"
+
+
+def text_literal(text: str) -> str:
+    """Return SQL for a text. It has no NUL, which ends SQL, and no carriage return, which shells drop."""
+    for special in "\0\r":
+        if special in text:
+            unused = next(c for c in map(chr, itertools.count(0xE000)) if c not in text)
+            inner = text_literal(text.replace(special, unused))
+            return f"replace({inner},char({ord(unused)}),char({ord(special)}))"
+    return quote_text(text)

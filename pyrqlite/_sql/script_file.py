@@ -1,0 +1,178 @@
+"""Files of SQL, such as dumps: whether one is complete, and what it does to the connection that runs it.
+
+They may be large, so only the statements that matter here are cut into tokens.
+"""
+
+from __future__ import annotations
+
+import codecs
+import mmap
+import re
+from dataclasses import dataclass, field
+from typing import BinaryIO
+
+from pyrqlite._sql.identifiers import fold, words
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
+from pyrqlite._sql.statement import parse
+from pyrqlite._sql.tokens import significant
+from pyrqlite.errors import ProgrammingError
+
+_MIB = 1 << 20
+_STRINGS = rb"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?(?:\*/|\Z)"""
+# Matches up to the next semicolon outside of strings and comments, or up to a string that is never closed. SQLite
+# allows a comment that is never closed. The number of repetitions is limited, since the matcher remembers each.
+_PARTS = re.compile(rb"""(?:[^;'"`\[/-]+|%s|[/-]){0,1000}(;)?""" % _STRINGS, re.DOTALL)
+_LEAD = re.compile(
+    rb"""(?:\s|--[^\n]*\n|/\*.*?(?:\*/|\Z)|\xef\xbb\xbf)*(\w+(?:\s+\w+){0,2})?""", re.DOTALL
+)
+_TRIGGER = re.compile(rb"CREATE(\s+TEMP|\s+TEMPORARY)?\s+TRIGGER", re.IGNORECASE)
+# The settings that a file may change while it runs. On a server they are off, except foreign keys with -fk.
+_RESTORABLE = words(
+    """
+    case_sensitive_like defer_foreign_keys foreign_keys ignore_check_constraints legacy_alter_table
+    recursive_triggers writable_schema
+    """
+)
+
+
+@dataclass
+class ScriptFile:
+    """What a file of SQL does.
+
+    `tables`: those that it creates. `settings`: the PRAGMAs that it sets. `skipped`: the bytes of the statements
+    that change no data and must not reach a server, such as `PRAGMA journal_mode = OFF`.
+    """
+
+    is_one_transaction: bool = False
+    tables: set[str] = field(default_factory=set)
+    settings: set[str] = field(default_factory=set)
+    skipped: list[range] = field(default_factory=list)
+
+    def cleanup(self, *, foreign_keys: bool) -> list[str]:
+        """Return the statements that restore a server's settings after the file has run."""
+        # RESET also reads the schema again, to which the file may have added virtual tables.
+        values = {"foreign_keys": "ON" if foreign_keys else "OFF", "writable_schema": "RESET"}
+        return [f"PRAGMA {name}={values.get(name, 'OFF')}" for name in sorted(self.settings)]
+
+
+def with_semicolon(sql: str) -> str:
+    """Return a statement of `sqlite_schema` with its semicolon. The statement may end inside of a comment."""
+    return next(sql + end for end in (";", "\n;", "*/;") if _is_complete(sql + end))
+
+
+def with_if_not_exists(sql: str) -> str:
+    """Return a CREATE TABLE of `sqlite_schema` with IF NOT EXISTS. SQLite stores the first words in one form."""
+    return "CREATE TABLE IF NOT EXISTS" + sql.removeprefix("CREATE TABLE")
+
+
+def _is_complete(sql: str) -> bool:
+    import apsw
+
+    return apsw.complete(sql)
+
+
+def check_script(file: BinaryIO, name: str) -> ScriptFile:
+    """Return what the SQL in this file does. `file` must be a real file, and not empty.
+
+    Raises ProgrammingError if the SQL is not complete, and NotSupportedError if it would change the server's
+    connection for good.
+    """
+    with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+        if text.find(b"\0") >= 0:
+            raise ProgrammingError(f"{name} is neither an SQLite file nor SQL: it has a zero byte")
+        _check_encoding(text, name)
+        return _check_statements(text, name)
+
+
+def _check_encoding(text: mmap.mmap, name: str) -> None:
+    decoder = codecs.getincrementaldecoder("utf-8")()
+    try:
+        for start in range(0, len(text), _MIB):
+            decoder.decode(text[start : start + _MIB])
+        decoder.decode(b"", final=True)
+    except UnicodeDecodeError as error:
+        raise ProgrammingError(
+            f"{name} is neither an SQLite file nor SQL in UTF-8: {error.reason}"
+        ) from None
+
+
+def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
+    position, transactions, is_outside = 0, 0, False
+    script = ScriptFile()
+    opened: list[str | None] = []
+    while position < len(text):
+        start = position
+        verb, position = _statement(text, start, name)
+        if verb == "EXPLAIN":  # SQLite applies some PRAGMAs even if it only explains them
+            script.skipped.append(range(start, position))
+        elif verb in ("ATTACH", "CREATE", "PRAGMA"):
+            _note(script, text[start:position].decode(), range(start, position))
+        if verb in ("BEGIN", "COMMIT", "END", "RELEASE", "ROLLBACK", "SAVEPOINT"):
+            transactions += not opened
+            opened = _open_after(opened, text[start:position].decode())
+        elif not opened and verb not in ("", "PRAGMA"):
+            is_outside = True
+    if opened:
+        raise ProgrammingError(
+            f"{name} begins a transaction and does not end it, perhaps because the file was cut. The transaction "
+            "would stay open on every node, so nothing was sent."
+        )
+    script.is_one_transaction = transactions == 1 and not is_outside
+    return script
+
+
+def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
+    """Return the savepoints that are open after this statement, the newest first. None stands for BEGIN."""
+    tokens = [token for token in significant(sql) if token.text != ";"]
+    verb, name = tokens[0].keyword, fold(tokens[-1].name)
+    if verb in ("BEGIN", "SAVEPOINT"):
+        return [name if verb == "SAVEPOINT" else None, *opened]
+    if verb == "RELEASE" or any(token.keyword == "TO" for token in tokens):
+        return opened[opened.index(name) + (verb == "RELEASE") :] if name in opened else opened
+    return []
+
+
+def _note(script: ScriptFile, sql: str, place: range) -> None:
+    statement = parse(sql)
+    if statement.verb != "PRAGMA":
+        refuse(statement)
+        tokens = statement.tokens
+        if len(tokens) > 2 and tokens[1].keyword == "TABLE":
+            script.tables.add(fold(tokens[2].name))
+        return
+    name, kind = pragma_name(statement), pragma_kind(statement)
+    if kind is PragmaKind.TUNING or name == "encoding":
+        script.skipped.append(place)
+    elif name in _RESTORABLE and kind is not PragmaKind.READ:
+        script.settings.add(name)
+    else:
+        refuse(statement)
+
+
+def _statement(text: mmap.mmap, start: int, name: str) -> tuple[str, int]:
+    """Return the first word of the statement that starts here, in upper case, and the position after it."""
+    end = _part_end(text, start, name)
+    lead = _LEAD.match(text, start, end)
+    if lead is None or lead[1] is None:
+        return "", end
+    if _TRIGGER.match(lead[1]):
+        while end < len(text) and not _is_complete(text[start:end].decode()):
+            end = _part_end(text, end, name)
+    return lead[1].decode().upper().split()[0], end
+
+
+def _part_end(text: mmap.mmap, start: int, name: str) -> int:
+    """Return the position after the next semicolon, or the end of the text."""
+    end = start
+    while end < len(text):
+        parts = _PARTS.match(text, end)
+        assert parts is not None
+        if parts.end() == end:
+            opening = text[end : end + 20].decode(errors="replace")
+            raise ProgrammingError(
+                f"{name} is not complete: what begins at byte {end} never ends: {opening!r}; nothing was sent"
+            )
+        end = parts.end()
+        if parts.group(1) is not None:
+            break
+    return end

@@ -1,0 +1,178 @@
+"""SQL dumps, made from a binary backup.
+
+The dumps of rqlited and of `sqlite3` do not restore every database: they fail for virtual tables, and lose rowids
+or parts of values. That of apsw's shell drops the tables of the database that it is loaded into.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
+from typing import Any, NamedTuple
+
+import apsw
+
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.literals import real_literal, text_literal
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.script_file import with_if_not_exists, with_semicolon
+from pyrqlite._sql.tokens import quote_name, quote_text
+from pyrqlite.errors import NotSupportedError, ProgrammingError
+
+# A virtual table may need the table or view that has its content. Triggers come after all rows, and in the order
+# in which they were created, since that decides in which order they run.
+_ORDER = ("table", "view", "virtual", "shadow", "index", "trigger")
+_OBJECTS = """
+    SELECT coalesce(l.type, s.type), s.name, s.tbl_name, s.sql
+    FROM sqlite_schema AS s LEFT JOIN pragma_table_list AS l ON s.type = 'table' AND l.name = s.name
+    WHERE s.name NOT GLOB 'sqlite_*' ORDER BY iif(s.type = 'table', s.name, s.rowid)
+"""
+
+
+class _SchemaObject(NamedTuple):
+    kind: str
+    name: str
+    table: str
+    sql: str
+
+    @property
+    def owner(self) -> str:
+        """The table that it is dumped with. Shadow tables hold the data of a virtual table."""
+        return self.name.rpartition("_")[0] if self.kind == "shadow" else self.table
+
+
+def dump(
+    path: str, tables: Sequence[str] = (), like: str | None = None
+) -> Generator[str, None, None]:
+    """Yield the statements that make the database in a SQLite file again.
+
+    `tables` and the pattern `like` choose what is dumped. With either, the driver's own objects are left out.
+    Raises ProgrammingError for an unknown table, and NotSupportedError if SQL would not restore the data.
+    """
+    try:
+        with closing(apsw.Connection(path)) as database:
+            objects = _choose(database, tables, like)
+            keys = "SELECT count(*) FROM pragma_foreign_key_list(?)"
+            if any(database.execute(keys, (each.name,)).get for each in objects):
+                yield "PRAGMA foreign_keys=OFF;"
+            yield "BEGIN TRANSACTION;"
+            for each in objects:
+                yield from _statements(database, each)
+            yield from _sequences(database, {each.name for each in objects})
+            if any(each.kind == "shadow" for each in objects):
+                # A rollback makes virtual tables forget what they have cached of their shadow tables.
+                yield from ("SAVEPOINT reload;", "ROLLBACK TO reload;", "RELEASE reload;")
+            if not tables and like in (None, "%"):
+                for name in ("user_version", "application_id"):
+                    if value := database.pragma(name):
+                        yield f"PRAGMA {name}={value};"
+            yield "COMMIT;"
+    except apsw.Error as error:
+        raise _not_restorable(str(error)) from error
+
+
+def _not_restorable(reason: str) -> NotSupportedError:
+    return NotSupportedError(
+        f"SQL would not restore this database ({reason}): make a binary backup"
+    )
+
+
+def _choose(
+    database: apsw.Connection, tables: Sequence[str], like: str | None
+) -> list[_SchemaObject]:
+    objects = [*map(_SchemaObject._make, database.execute(_OBJECTS))]
+    if tables or like is not None:
+        objects = [each for each in objects if not each.name.startswith(INTERNAL_PREFIX)]
+    if wanted := {*map(fold, tables)}:
+        objects = [each for each in objects if fold(each.owner) in wanted]
+        if missing := wanted - {fold(each.owner) for each in objects}:
+            raise ProgrammingError(f"no such table: {', '.join(sorted(missing))}")
+    if like is not None:
+        objects = [
+            each
+            for each in objects
+            if apsw.strlike(like, each.owner if each.kind == "shadow" else each.name) == 0
+        ]
+    return sorted(objects, key=lambda each: _ORDER.index(each.kind))
+
+
+def _statements(database: apsw.Connection, found: _SchemaObject) -> Iterator[str]:
+    if found.kind == "virtual":
+        # This fails if the module is an extension of the server. Then its shadow tables are not known.
+        database.pragma("table_info", found.name)
+    if found.kind == "shadow":
+        yield with_semicolon(with_if_not_exists(found.sql))
+        yield f"DELETE FROM {quote_name(found.name)};"
+    else:
+        yield with_semicolon(found.sql)
+    if found.kind in ("table", "shadow"):
+        _check_constraints(database, found.name)
+        yield from _inserts(database, found.name)
+
+
+def _check_constraints(database: apsw.Connection, table: str) -> None:
+    """Raise NotSupportedError if the table has a row that it would not accept again."""
+    try:
+        problem = database.execute("SELECT * FROM pragma_quick_check(?) LIMIT 1", (table,)).get
+    except apsw.SQLError:
+        return  # the constraint calls a function that only the server has
+    if problem != "ok":
+        raise _not_restorable(problem)
+
+
+def _inserts(database: apsw.Connection, table: str) -> Iterator[str]:
+    found = list[Any](database.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)))
+    columns = [quote_name(name) for name, is_generated in found if not is_generated]
+    target = quote_name(table)
+    if rowid := _rowid_to_keep(database, table, {fold(name) for name, _ in found}):
+        columns.insert(0, rowid)
+        target += f"({','.join(columns)})"
+    # Texts are read as bytes, since they need not be valid. Blobs and NULL are read as their literals.
+    values = ",".join(
+        f"CASE WHEN typeof({c}) = 'text' THEN CAST({c} AS BLOB) "
+        f"WHEN typeof({c}) = 'real' THEN {c} ELSE quote({c}) END"
+        for c in columns
+    )
+    encoding = database.pragma("encoding")
+    for row in database.execute(f"SELECT {values} FROM {quote_name(table)} NOT INDEXED"):
+        yield f"INSERT INTO {target} VALUES({','.join(_literal(v, encoding) for v in row)});"
+
+
+def _rowid_to_keep(database: apsw.Connection, table: str, columns: set[str]) -> str | None:
+    """Return a name of the rowid, if the rows would get other ones without it. Full-text indexes refer to them."""
+    is_hidden = database.execute(
+        """
+        SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk)
+                           OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk'))
+        FROM pragma_table_list(?1)
+        """,
+        (table,),
+    ).get
+    name = next((name for name in ("rowid", "_rowid_", "oid") if name not in columns), None)
+    if name is None or not is_hidden:
+        return None
+    gaps = f"SELECT min({name}) != 1 OR max({name}) != count(*) FROM {quote_name(table)}"
+    return name if database.execute(gaps).get else None
+
+
+def _literal(value: object, encoding: str) -> str:
+    if isinstance(value, float):
+        return real_literal(value)
+    if not isinstance(value, bytes):
+        return str(value)
+    try:
+        return text_literal(value.decode(encoding))
+    except UnicodeDecodeError:
+        if encoding != "UTF-8":
+            raise _not_restorable(f"a text is not valid {encoding}") from None
+        return f"CAST(X'{value.hex()}' AS TEXT)"
+
+
+def _sequences(database: apsw.Connection, tables: set[str]) -> Iterator[str]:
+    """Yield the statements that set the counters of AUTOINCREMENT."""
+    if not database.table_exists("main", "sqlite_sequence"):
+        return
+    for name, value in list[Any](database.execute("SELECT name, quote(seq) FROM sqlite_sequence")):
+        if name in tables:
+            yield f"DELETE FROM sqlite_sequence WHERE name={quote_text(name)};"
+            yield f"INSERT INTO sqlite_sequence VALUES({quote_text(name)},{value});"
