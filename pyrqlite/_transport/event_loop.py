@@ -1,8 +1,8 @@
 """The transport of event loops: it keeps connections open, and sends one request after another on each.
 
 On one machine an HTTP client library takes more time than all the rest of a request, and the driver does not need
-what it adds (redirects, cookies, decoding). If a body comes from a file or goes to one, the blocking transport
-sends the request in a thread.
+what it adds (redirects, cookies, decoding). If a body comes from a file or goes to one, requests
+streams it in a thread.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Coroutine, Iterable
 from functools import cached_property
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
 
@@ -32,8 +32,10 @@ from pyrqlite._transport.io import (
     Response,
     Watch,
 )
-from pyrqlite._transport.threads import InterruptibleTransport
 from pyrqlite.node import Node
+
+if TYPE_CHECKING:
+    from pyrqlite._transport.transfer import Transfer
 
 T = TypeVar("T")
 # From one event loop to one node. If all are in use, further requests wait.
@@ -50,7 +52,7 @@ class AsyncioTransport:
         self._limits = defaultdict[Node, ConnectionLimit](lambda: ConnectionLimit(MAX_CONNECTIONS))
         self._connections: set[_LoopConnection] = set()
         self._closed = False
-        self._thread_transports: set[InterruptibleTransport] = set()
+        self._transfers: set[Transfer] = set()
 
     async def send(self, node: Node, request: Request) -> Response:
         """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
@@ -94,6 +96,8 @@ class AsyncioTransport:
 
     async def _send_in_thread(self, node: Node, request: Request) -> Response:
         """Send a request whose bodies are not held in memory. A cancellation ends it before it is raised."""
+        from pyrqlite._transport.transfer import Transfer
+
         if self._closed:
             raise NotSent("the connection was closed")
         loop = asyncio.get_running_loop()
@@ -103,8 +107,8 @@ class AsyncioTransport:
             request = request._replace(
                 watch=lambda: asyncio.run_coroutine_threadsafe(watch(), loop).result(timeout)
             )
-        transport = InterruptibleTransport(self._options)
-        self._thread_transports.add(transport)
+        transport = Transfer(self._options)
+        self._transfers.add(transport)
         sending = loop.run_in_executor(None, transport.send, node, request)
         try:
             await asyncio.wait([sending])
@@ -116,8 +120,7 @@ class AsyncioTransport:
             await asyncio.wait([sending])
             raise error from sending.exception()  # NotSent if the request was not sent completely
         finally:
-            self._thread_transports.discard(transport)
-            transport.close()
+            self._transfers.discard(transport)
 
     def _take_idle(self, node: Node) -> _LoopConnection | None:
         """Return an idle connection that the node has not closed meanwhile, or None."""
@@ -203,7 +206,7 @@ class AsyncioTransport:
         """Close all sockets. Those that wait for a response are reset."""
         self._closed = True
         self._idle.clear()
-        for transport in self._thread_transports:
+        for transport in self._transfers:
             transport.interrupt()
         connections = list(self._connections)
         for connection in connections:

@@ -1,4 +1,4 @@
-"""The user's own `requests.Session`: its authentication, adapters, proxies and hooks."""
+"""Requests by a `requests.Session`: the user's own, with its adapters and proxies, or that of a transfer."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pyrqlite.node import Node
 
 
 class RequestsTransport:
-    """Sends requests by the user's session, and never closes it."""
+    """Sends requests by a session, and never closes it."""
 
     def __init__(self, options: TransportOptions, session: requests.Session) -> None:
         if options.ssl_context is not None:
@@ -59,7 +59,9 @@ class RequestsTransport:
         except requests.RequestException as error:
             if _never_left(error):
                 raise NotSent(reason(error, "connection", connect_seconds)) from error
-            timed_out = isinstance(error, requests.Timeout)
+            timed_out = isinstance(error, requests.Timeout) or isinstance(
+                innermost(error), TimeoutError
+            )
             text = reason(error, "answer", request.timeout)
             raise sending_error(request, text, timed_out=timed_out) from error
         except LocationParseError as error:

@@ -8,32 +8,27 @@ are sent in one piece: http.client sends two, which costs a system call on eithe
 from __future__ import annotations
 
 import contextlib
-import http.client
 import math
 import select
 import socket
 import ssl
-import time
 from typing import Any
 
-from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.connection import HTTPConnection
 from urllib3.exceptions import HTTPError
 from urllib3.util.wait import wait_for_read
 
 from pyrqlite import _transport
 from pyrqlite._forks import with_lock
-from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, next_probe_delay, reason
+from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, reason
 from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (
     PIECE,
-    Download,
-    NodeUnresponsive,
-    NotSent,
+    AnswerLost,
     Request,
     Response,
-    Watch,
-    sending_error,
 )
+from pyrqlite._transport.sockets import open_connection, wait_for_response
 from pyrqlite.node import Node
 
 _SENT_AT_ONCE = 1 << 18
@@ -69,22 +64,17 @@ class _Connection:
         return wait_for_read(self.sock, seconds)
 
     def send(self, request: Request) -> ParsedResponse:
-        """Send a request and return the response; raises OSError, HTTPException or InvalidResponse."""
+        """Send a request and return the response; raises OSError or InvalidResponse."""
         timeout, watch = request.timeout, request.watch
         pause = timeout if watch is None else min(_transport.FIRST_PROBE, timeout or math.inf)
         self._set_timeout(pause)
         self._write(request, pause)
-        if request.download is not None:
-            if watch is not None:
-                self._wait(0.0, timeout, watch)
-            self._set_timeout(timeout)
-            return read_download(self.sock, request.download)
         try:
             piece = self.sock.recv(PIECE)
         except TimeoutError as error:
             if watch is None or error.errno is not None:  # the connection timed out in the kernel
                 raise
-            self._wait(pause or 0.0, timeout, watch)
+            wait_for_response(self.is_readable, pause or 0.0, timeout, watch)
             self._set_timeout(timeout)
             piece = self.sock.recv(PIECE)
         answer = self._parser.feed(piece) if piece else self._parser.end()
@@ -94,35 +84,19 @@ class _Connection:
         return answer
 
     def _write(self, request: Request, pause: float | None) -> None:
-        body, upload = request.body or b"", request.upload
-        length = len(body) if upload is None else upload.size
-        head = f"{request.method} {request.target}{self._host}{length}{self._headers}"
+        body = request.body or b""
+        head = f"{request.method} {request.target}{self._host}{len(body)}{self._headers}"
         data = head.encode("latin-1") + body
         # If a node refuses a request, it answers before it has read all of it. Then the response counts.
         with _refused_early:
-            if upload is None and len(data) < _SMALL:
+            if len(data) < _SMALL:
                 self.sock.sendall(data)
                 return
             self._set_timeout(request.timeout)
             # The time-out is for each piece.
             for start in range(0, len(data), _SENT_AT_ONCE):
                 self.sock.sendall(data[start : start + _SENT_AT_ONCE])
-            if upload is not None:
-                upload.begin()
-                while piece := upload.read():
-                    self.sock.sendall(piece)
         self._set_timeout(pause)
-
-    def _wait(self, waited: float, timeout: float | None, watch: Watch) -> None:
-        """Wait for the first byte after `waited` seconds without one; raises TimeoutError or NodeUnresponsive."""
-        began = time.monotonic() - waited
-        while True:
-            pause = next_probe_delay(waited, timeout)
-            if waited and not watch() and not self.is_readable(0.0):
-                raise NodeUnresponsive
-            if self.is_readable(pause):
-                return
-            waited = time.monotonic() - began
 
     def _set_timeout(self, seconds: float | None) -> None:
         """Set the socket's time-out, if it changes."""
@@ -152,20 +126,23 @@ class Urllib3Transport:
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in options.headers.items())
 
     def send(self, node: Node, request: Request) -> Response:
+        if request.upload is not None or request.download is not None:
+            from pyrqlite._transport.transfer import Transfer
+
+            return Transfer(self._options).send(node, request)
         connection = self._take_idle(node) or self._connect(node, request)
         try:
             answer = connection.send(request)
-        except (OSError, HTTPError, InvalidResponse, http.client.HTTPException) as error:
+        except (OSError, HTTPError, InvalidResponse) as error:
             connection.reset()
             timed_out = isinstance(error, TimeoutError)
             text = reason(error, "answer", request.timeout)
-            raise sending_error(request, text, timed_out=timed_out) from error
+            raise AnswerLost(text, timed_out=timed_out) from error
         except BaseException:
             connection.reset()
             raise
-        unread = request.upload is not None and request.upload.left > 0
         idle = self._idle.setdefault(node, [])
-        if not answer.reusable or unread or self._closed or len(idle) >= _MOST_IDLE:
+        if not answer.reusable or self._closed or len(idle) >= _MOST_IDLE:
             connection.close()
         else:
             idle.append(connection)
@@ -189,50 +166,12 @@ class Urllib3Transport:
         return [connection for connections in idle.values() for connection in connections]
 
     def _connect(self, node: Node, request: Request) -> _Connection:
-        seconds = self._options.connect_seconds(request)
-        connection: HTTPConnection
-        if node.scheme == "https":
-            context = self._options.make_ssl_context()
-            connection = HTTPSConnection(node.host, node.port, timeout=seconds, ssl_context=context)
-        else:
-            connection = HTTPConnection(node.host, node.port, timeout=seconds)
-        try:
-            connection.connect()
-        except (OSError, HTTPError) as error:
-            connection.close()
-            raise NotSent(reason(error, "connection", seconds)) from error
-        return _Connection(connection, node, self._headers)
+        return _Connection(open_connection(self._options, node, request), node, self._headers)
 
     def close(self) -> None:
         self._closed = True
         for connection in self._take_all():
             connection.close()
-
-
-class InterruptibleTransport(Urllib3Transport):
-    """Sends one request, which another thread can interrupt."""
-
-    def __init__(self, options: TransportOptions) -> None:
-        super().__init__(options)
-        self._current: _Connection | None = None
-        self._interrupted = False
-
-    def _connect(self, node: Node, request: Request) -> _Connection:
-        self._current = connection = super()._connect(node, request)
-        if self._interrupted:  # meanwhile
-            connection.close()
-            raise NotSent("the connection was closed")
-        return connection
-
-    def interrupt(self) -> bool:
-        """Have the request fail at once. Return False if it has no connection yet: then nothing will be sent."""
-        self._interrupted = True
-        if self._current is None:
-            return False
-        with contextlib.suppress(OSError):
-            # After SSLSocket.shutdown() the other thread would go on without TLS.
-            socket.socket.shutdown(self._current.sock, socket.SHUT_RDWR)
-        return True
 
 
 def read_response(sock: socket.socket, parser: ResponseParser) -> ParsedResponse:
@@ -245,30 +184,3 @@ def read_response(sock: socket.socket, parser: ResponseParser) -> ParsedResponse
         if not parser.is_refusal:
             raise
     return parser.end()
-
-
-def read_download(sock: socket.socket, download: Download) -> ParsedResponse:
-    """Return the response to a GET. If its status is 200, the download takes its body."""
-    message = http.client.HTTPResponse(sock, method="GET")
-    body = b""
-    try:
-        message.begin()
-        if message.status == 200:
-            _take(message, download)
-        elif message.status < 200:
-            raise InvalidResponse(
-                f"{message.status} is not a final response"
-            )  # http.client waits no longer
-        else:
-            body = message.read()
-    finally:
-        message.close()
-    return ParsedResponse(message.status, message.headers, body, not message.will_close)
-
-
-def _take(message: http.client.HTTPResponse, download: Download) -> None:
-    download.begin(message.length)
-    while piece := message.read(PIECE):
-        download.write(piece)
-    if message.length:  # read(amount) does not raise if the body was cut
-        raise http.client.IncompleteRead(b"", message.length)

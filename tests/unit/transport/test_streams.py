@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
+import ssl
 import tracemalloc
 from collections.abc import Callable
 
@@ -17,8 +18,6 @@ from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import Act, Received, SocketServer, answer, raw, reset
 
 SIZE = 3_000_000
-# Event loops open another connection for each streamed body.
-keep_connections = pytest.mark.parametrize("name", ["urllib3", "requests"])
 
 
 class Source:
@@ -88,10 +87,9 @@ class Stop(BaseException):
 
 
 class TestUploads:
-    @keep_connections
     def test_has_a_length_and_arrives_whole(self, make: MakeTransport) -> None:
         data = os.urandom(SIZE)
-        with SocketServer([answer(), answer(), answer()]) as server:
+        with SocketServer(*[[answer()] * 3] * 3) as server:
             transport = make()
             for _ in range(2):
                 assert load(transport, server, Source(data)).body == b"{}"
@@ -157,18 +155,16 @@ class HalfReader(SocketServer):
 
 
 class TestDownloads:
-    @keep_connections
     @pytest.mark.parametrize("length", [0, 5, SIZE])
     def test_with_a_length(self, make: MakeTransport, length: int) -> None:
         data = os.urandom(length)
         sink = Sink()
-        with SocketServer([answer(data), answer(b"next")]) as server:
+        with SocketServer([answer(data), answer(b"next")], [answer(b"next")]) as server:
             transport = make()
             response = fetch(transport, server, sink)
             assert transport.send(
                 node(server), Request("GET", "/x", None, RequestKind.ADMIN, 5.0)
             ).body == (b"next")
-            assert server.opened == 1
         assert (response.status, response.body) == (200, b"")
         assert (bytes(sink.taken), sink.lengths[-1:]) == (data, [length])
 
@@ -246,6 +242,23 @@ def test_over_tls(make: MakeTransport, certificates: Certificates) -> None:
         transport.close()
     assert server.bodies[0] == data
     assert bytes(sink.taken) == data
+
+
+@pytest.mark.parametrize("name", ["urllib3", "loop"])
+def test_own_tls_context_and_no_proxy(
+    make: MakeTransport, certificates: Certificates, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("https_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "example.org")
+    sink = Sink()
+    request = Request("GET", "/x", None, RequestKind.ADMIN, 5.0, download=sink)
+    with SocketServer([answer(b"data")], [], tls=certificates.server) as server:
+        make(ssl_context=ssl.create_default_context(cafile=certificates.ca)).send(
+            node(server, "https"), request
+        )
+        with pytest.raises(NotSent, match="certificate"):
+            make().send(node(server, "https"), request)
+    assert sink.taken == b"data"
 
 
 class Counter(Sink):

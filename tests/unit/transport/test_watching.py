@@ -13,7 +13,7 @@ import pytest
 from pyrqlite import _transport
 from pyrqlite._transport.io import AnswerLost, NodeUnresponsive, Request, RequestKind, Response
 from pyrqlite.node import Node
-from tests.unit.transport.conftest import MakeTransport
+from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import (
     SECONDS,
     Act,
@@ -91,11 +91,14 @@ def test_it_says_that_it_is_not(make: MakeTransport, name: str) -> None:
     assert watch.calls == 1
 
 
-def test_a_download_is_watched_too(make: MakeTransport, name: str) -> None:
-    watch = Watch(name, False)
-    with SocketServer([no_response]) as server, pytest.raises(NodeUnresponsive):
-        make().send(
-            Node("http", "127.0.0.1", server.port),
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_a_download_is_watched_too(
+    make: MakeTransport, name: str, scheme: str, certificates: Certificates
+) -> None:
+    watch, tls = Watch(name, False), certificates.server if scheme == "https" else None
+    with SocketServer([no_response], tls=tls) as server, pytest.raises(NodeUnresponsive):
+        make(ca_cert=str(certificates.ca)).send(
+            Node(scheme, "127.0.0.1", server.port),
             Request(
                 "GET",
                 "/",
