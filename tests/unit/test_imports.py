@@ -12,7 +12,16 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 STANDARD = sys.stdlib_module_names
-DRIVER = {"pyrqlite", "urllib3", "httptools", "requests", "tenacity", "orjson", "typing_extensions"}
+DRIVER = {
+    "apsw",
+    "pyrqlite",
+    "urllib3",
+    "httptools",
+    "requests",
+    "tenacity",
+    "orjson",
+    "typing_extensions",
+}
 EMBEDDED = {"rqlite_embedded", "apsw", "filelock", "httptools", "regex", "pytest"}
 # Modules that are imported only by those who use these packages.
 OPTIONAL = {
