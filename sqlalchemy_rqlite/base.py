@@ -18,6 +18,7 @@ from sqlalchemy.dialects.sqlite.base import (
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import pyrqlite
+from sqlalchemy_rqlite.batch_mode import check_ddl
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
 
@@ -120,6 +121,11 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         return self._dbapi_connection.cursor(**options)
 
     create_server_side_cursor = create_default_cursor
+
+    def pre_exec(self) -> None:
+        """Raise NotSupportedError for a step of Alembic's batch mode that would lose rows."""
+        if self.isddl and self.compiled is not None:
+            check_ddl(self.root_connection, self.compiled.statement)
 
     def fetchall_for_returning(self, cursor: DBAPICursor) -> Sequence[Any]:
         """Return the rows of a RETURNING.

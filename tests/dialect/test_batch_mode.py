@@ -1,0 +1,150 @@
+"""Alembic's batch mode keeps the rows that refer to the table, or raises before anything is lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from sqlalchemy import Connection, Engine, NullPool, create_engine, exc, inspect
+from sqlalchemy.ext.asyncio import create_async_engine
+
+from rqlite_embedded import EmbeddedServer, Options
+from tests.rqlited import NodeOptions, running_node
+from tests.servers import fresh
+
+Run = Callable[[Callable[[Connection], None]], None]
+# Longer than the name that Alembic gives to the copy.
+TABLE = "customer_subscription_billing_agreements"
+PARENT = f"""
+CREATE TABLE {TABLE} (id INTEGER PRIMARY KEY, code TEXT, up INT, old INT, UNIQUE (id, code));
+INSERT INTO {TABLE} VALUES (1, 'a', NULL, 0), (2, 'b', 1, 0)"""
+
+
+def with_child(action: str, row: str = "1, 'a'") -> str:
+    return f"""{PARENT};
+    CREATE TABLE "order" (id INT, "the code" TEXT,
+        FOREIGN KEY (id, "the code") REFERENCES {TABLE.upper()} (id, code) ON DELETE {action});
+    INSERT INTO "order" VALUES ({row})"""
+
+
+@pytest.fixture(
+    scope="module", params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)]
+)
+def enforcing(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[str]:
+    """The URL of a server with -fk."""
+    if request.param == "embedded":
+        with EmbeddedServer(None, options=Options(fk=True)) as server:
+            yield server.url
+    else:
+        binary, folder = request.getfixturevalue("rqlited_binary"), tmp_path_factory.mktemp("fk")
+        with running_node(binary, folder, NodeOptions(foreign_keys=True)) as node:
+            yield node.url
+
+
+@pytest.fixture(params=["SERIALIZABLE", "AUTOCOMMIT"])
+def options(request: pytest.FixtureRequest) -> dict[str, Any]:
+    return {"isolation_level": request.param, "poolclass": NullPool}
+
+
+@pytest.fixture(params=["rqlite", "sqlite+rqlite", "rqlite+aiopyrqlite"])
+def run(request: pytest.FixtureRequest, enforcing: str, options: dict[str, Any]) -> Run:
+    """Calls a function with a connection of each dialect."""
+    fresh(enforcing)
+    url = enforcing.replace("http", request.param, 1)
+
+    async def in_loop(work: Callable[[Connection], None]) -> None:
+        async with create_async_engine(url, **options).connect() as connection:
+            await connection.run_sync(work)
+
+    def call(work: Callable[[Connection], None]) -> None:
+        if "aio" in request.param:
+            asyncio.run(in_loop(work))
+        else:
+            with create_engine(url, **options).connect() as connection:
+                work(connection)
+
+    return call
+
+
+def execute(connection: Connection, script: str) -> None:
+    for sql in script.split(";"):
+        connection.exec_driver_sql(sql)
+
+
+def contents(connection: Connection) -> dict[str, Any]:
+    return {
+        name: connection.exec_driver_sql(f'SELECT * FROM "{name}"').all()
+        for name in inspect(connection).get_table_names()
+    }
+
+
+def batch(connection: Connection, **options: Any) -> Any:
+    return Operations(MigrationContext.configure(connection)).batch_alter_table(TABLE, **options)
+
+
+REFERENCES = {
+    "cascade": with_child("CASCADE"),
+    "set null": with_child("SET NULL"),
+    "set default": with_child("SET DEFAULT"),
+    "deferred": with_child("NO ACTION DEFERRABLE INITIALLY DEFERRED"),
+    "pragma": "PRAGMA foreign_keys = ON;" + with_child("CASCADE"),
+    "self": PARENT.replace(
+        "UNIQUE (id, code)", f"FOREIGN KEY (up) REFERENCES {TABLE} (id) ON DELETE CASCADE"
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", REFERENCES)
+def test_rows_that_refer_stop_the_rebuild(run: Run, kind: str) -> None:
+    def work(connection: Connection) -> None:
+        execute(connection, REFERENCES[kind])
+        before = contents(connection)
+        for _ in range(2):  # in the transaction that wrote the rows, and after it
+            with pytest.raises(exc.NotSupportedError, match="never"), batch(connection) as table:
+                table.drop_column("old")
+            connection.commit()
+            assert contents(connection) == before
+        with batch(connection, recreate="never") as table:  # as the error advises
+            table.drop_column("old")
+            table.alter_column("up", new_column_name="above")
+        connection.commit()
+        assert contents(connection) == {**before, TABLE: [(1, "a", None), (2, "b", 1)]}
+
+    run(work)
+
+
+def test_a_new_self_reference_stops_it(run: Run) -> None:
+    def work(connection: Connection) -> None:
+        execute(connection, PARENT)
+        before = contents(connection)
+        with pytest.raises(exc.NotSupportedError, match=TABLE), batch(connection) as table:
+            table.create_foreign_key("up", TABLE, ["up"], ["id"], ondelete="SET NULL")
+        connection.commit()
+        assert contents(connection) == before
+
+    run(work)
+
+
+def rebuild(connection: Connection, child: str) -> None:
+    execute(connection, with_child("CASCADE", child))
+    connection.commit()
+    before = contents(connection)
+    with batch(connection) as table:
+        table.drop_column("old")
+    connection.commit()
+    assert contents(connection) == {**before, TABLE: [(1, "a", None), (2, "b", 1)]}
+
+
+def test_it_works_if_no_row_refers(run: Run) -> None:
+    run(lambda connection: rebuild(connection, "1, NULL"))
+
+
+def test_it_works_without_fk(engine: Engine) -> None:
+    with engine.connect() as connection:
+        rebuild(connection, "1, 'a'")
