@@ -1,53 +1,59 @@
 """pyrqlite: a PEP 249 driver for rqlite, the distributed database of SQLite nodes kept in step by Raft."""
 
-from pyrqlite._cluster.retry_policies import conflict_retry
-from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.tokens import quote_name
-from pyrqlite.connection import Connection, connect, run_transaction
-from pyrqlite.cursor import Cursor
-from pyrqlite.errors import (
-    AccessDeniedError,
-    DatabaseError,
-    DataError,
-    DeterminismWarning,
-    Error,
-    IntegrityError,
-    InterfaceError,
-    InternalError,
-    InvalidStatementError,
-    NoLeaderError,
-    NotSupportedError,
-    OperationalError,
-    OutcomeUnknownError,
-    ProgrammingError,
-    SerializationError,
-    UncommittedWarning,
-    UnreachableError,
-    Warning,
-)
-from pyrqlite.row import Row, class_row, dict_row, namedtuple_row, scalar_row
-from pyrqlite.types import (
-    BINARY,
-    DATETIME,
-    NUMBER,
-    PARSE_COLNAMES,
-    PARSE_DECLTYPES,
-    ROWID,
-    STRING,
-    Binary,
-    Date,
-    DateFromTicks,
-    PrepareProtocol,
-    Time,
-    TimeFromTicks,
-    Timestamp,
-    TimestampFromTicks,
-    adapters,
-    converters,
-    register_adapter,
-    register_converter,
-)
+from importlib import import_module
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+# Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
+if TYPE_CHECKING:
+    from pyrqlite._cluster.retry_policies import conflict_retry
+    from pyrqlite._sql.identifiers import fold
+    from pyrqlite._sql.schema import INTERNAL_PREFIX
+    from pyrqlite._sql.tokens import quote_name
+    from pyrqlite.connection import Connection, connect, run_transaction
+    from pyrqlite.cursor import Cursor
+    from pyrqlite.errors import (
+        AccessDeniedError,
+        DatabaseError,
+        DataError,
+        DeterminismWarning,
+        Error,
+        IntegrityError,
+        InterfaceError,
+        InternalError,
+        InvalidStatementError,
+        NoLeaderError,
+        NotSupportedError,
+        OperationalError,
+        OutcomeUnknownError,
+        ProgrammingError,
+        SerializationError,
+        UncommittedWarning,
+        UnreachableError,
+        Warning,
+    )
+    from pyrqlite.row import Row, class_row, dict_row, namedtuple_row, scalar_row
+    from pyrqlite.types import (
+        BINARY,
+        DATETIME,
+        NUMBER,
+        PARSE_COLNAMES,
+        PARSE_DECLTYPES,
+        ROWID,
+        STRING,
+        Binary,
+        Date,
+        DateFromTicks,
+        PrepareProtocol,
+        Time,
+        TimeFromTicks,
+        Timestamp,
+        TimestampFromTicks,
+        adapters,
+        converters,
+        register_adapter,
+        register_converter,
+    )
 
 apilevel = "2.0"
 threadsafety = 2
@@ -109,3 +115,30 @@ __all__ = [
     "scalar_row",
     "threadsafety",
 ]
+
+_MODULES = (
+    "errors",
+    "types",
+    "row",
+    "cursor",
+    "connection",
+    "_cluster.retry_policies",
+    "_sql.identifiers",
+    "_sql.schema",
+    "_sql.tokens",
+)
+
+if not TYPE_CHECKING:  # else type checkers would accept every name
+
+    def __getattr__(name: str) -> object:
+        if name in __all__:
+            for module in _MODULES:
+                names = vars(import_module(f"{__name__}.{module}"))
+                if name in names:
+                    return globals().setdefault(name, names[name])
+        elif name.isidentifier() and find_spec(f"{__name__}.{name}"):
+            return import_module(f"{__name__}.{name}")
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

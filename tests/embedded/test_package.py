@@ -52,15 +52,3 @@ def test_two(rqlite_server_session):
     )
     assert run.returncode == 0, run.stdout + run.stderr
     assert "2 passed" in run.stdout
-
-
-def test_the_plugin_alone_loads_no_server() -> None:
-    script = "import sys, rqlite_embedded.pytest_plugin; print('apsw' in sys.modules)"
-    run = subprocess.run(
-        [sys.executable, "-c", script],
-        cwd=PACKAGE.parent,
-        capture_output=True,
-        text=True,
-        timeout=60,
-    )
-    assert run.stdout == "False\n"

@@ -196,7 +196,7 @@ LATER = {"urllib3", "requests", "asyncio", "ssl", "tenacity", "apsw", "rqlite_em
 @pytest.mark.parametrize(
     ("statement", "used"),
     [
-        ("import pyrqlite", set()),
+        ("from pyrqlite import *", set()),
         ("import pyrqlite; pyrqlite.connect('http://127.0.0.1:1')", {"urllib3", "ssl"}),
         ("from pyrqlite import dbapi2, aio", {"asyncio", "ssl", "urllib3"}),
     ],

@@ -1,0 +1,46 @@
+"""pytest loads our plugins in every run, also in projects that do not use them."""
+
+from __future__ import annotations
+
+import ast
+import configparser
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import pyrqlite
+
+ROOT = Path(__file__).parents[2]
+
+
+def output(script: str) -> list[str]:
+    command = [sys.executable, "-c", script]
+    return subprocess.check_output(command, cwd=ROOT, text=True, timeout=60).split()
+
+
+def test_the_plugins_import_only_themselves() -> None:
+    setup = configparser.ConfigParser()
+    setup.read(ROOT / "setup.cfg")
+    lines = setup["options.entry_points"]["pytest11"].strip().splitlines()
+    plugins = {line.split()[-1] for line in lines}
+    loaded = output(
+        f"import sys, pytest; before = {{*sys.modules}}; import {', '.join(plugins)};"
+        "print(*sys.modules.keys() - before)"
+    )
+    assert set(loaded) == plugins | {plugin.partition(".")[0] for plugin in plugins}
+
+
+def test_lazy_names_are_those_that_type_checkers_see() -> None:
+    for node in ast.walk(ast.parse(Path(pyrqlite.__file__).read_text())):
+        if isinstance(node, ast.ImportFrom) and node.module:
+            module = import_module(node.module)
+            for alias in node.names:
+                assert getattr(pyrqlite, alias.name) is getattr(module, alias.name)
+
+
+def test_the_package_looks_complete_before_its_first_use() -> None:
+    script = (
+        "import pyrqlite as p; print('connect' in dir(p), p.errors.__name__, hasattr(p, 'nothing'))"
+    )
+    assert output(script) == ["True", "pyrqlite.errors", "False"]
