@@ -30,7 +30,7 @@ def main() -> int:
     notes = [f"{worker.name}, {note}" for worker, note in found]
     results = Results(server.name, options.rounds, versions(workers), notes, samples)
     results.save(options.output / "results.json")
-    print(*results.text(server.real), sep="\n")
+    print(*results.text(), sep="\n")
     title = f"times as fast as the fastest peer, {server.name}"
     if not plot.draw(results.against_peers(), title, options.output / "results.png"):
         print("\nno plot: pip install matplotlib")

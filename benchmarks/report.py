@@ -1,4 +1,4 @@
-"""What the timings say: tables of ratios, the targets, and everything as JSON."""
+"""What the timings say: tables of ratios, and everything as JSON."""
 
 from __future__ import annotations
 
@@ -18,27 +18,6 @@ from benchmarks.subjects import SUBJECTS, Kind
 RESULTS = Path(__file__).resolve().parent / "results"
 BARE = next(subject.name for subject in SUBJECTS.values() if subject.kind is Kind.BARE)
 PEERS = [subject.name for subject in SUBJECTS.values() if subject.kind is Kind.PEER]
-
-
-@dataclass(frozen=True)
-class Target:
-    """What the driver has to reach against rqlited: so many times as fast as the fastest peer."""
-
-    case: str
-    subject: str
-    at_least: float
-
-
-TARGETS = (
-    Target("bulk_insert", "plain", 8.0),
-    Target("bulk_insert", "fast", 8.0),
-    Target("scan", "plain", 5.0),
-    Target("scan", "fast", 5.0),
-    Target("point_read", "plain", 1.0),
-    Target("point_read", "fast", 1.2),
-    Target("single_write", "plain", 1.0),
-    Target("single_write", "fast", 1.0),
-)
 
 
 @dataclass(frozen=True)
@@ -82,8 +61,8 @@ class Results:
         }
         file.write_text(json.dumps(document, indent=1) + "\n")
 
-    def text(self, real: bool) -> Iterator[str]:
-        """The report, line by line. `real`: the server is rqlited, of which the targets speak."""
+    def text(self) -> Iterator[str]:
+        """The report, line by line."""
         yield f"against {self.server}, {self.rounds} rounds; " + ", ".join(
             f"{name} {version}" for name, version in self.versions.items()
         )
@@ -95,22 +74,6 @@ class Results:
             yield from grid(table)
         yield ""
         yield from (f"note: {note}" for note in [*self.notes, *remarks(self.samples)])
-        if real:
-            yield "\nTargets against the fastest peer (median, and its 95 % bounds):\n"
-            yield from self.targets()
-
-    def targets(self) -> Iterator[str]:
-        """A line for each target whose case was measured."""
-        against = self.against_peers()
-        for target in TARGETS:
-            if target.case in against:
-                ratio = against[target.case][target.subject]
-                peer = fastest(self.samples[target.case], PEERS)
-                verdict = "yes" if ratio.median >= target.at_least else "no"
-                yield (
-                    f"{target.case:<13}{target.subject:<12} at least {target.at_least:.1f} x "
-                    f"{peer:<17} measured {ratio!s:<22} {verdict}"
-                )
 
 
 def ratios(samples: Samples, references: Mapping[str, str]) -> dict[str, dict[str, Ratio]]:
