@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
+import select
 import socket
 import threading
-import time
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from math import inf
@@ -76,12 +76,10 @@ def test_long_queries_hold_up_nobody(served: EmbeddedServer, endpoint: str) -> N
         with PlainClient(served.url) as short:
             ask = over_http(short)
             ask.execute("CREATE TABLE t (a)")
-            start = time.monotonic()
             for number in range(20):
                 ask.execute(["INSERT INTO t VALUES (?)", number])
                 assert ask.column("SELECT count(*) FROM t") == [number + 1]
-            # With four threads that compute all the time; alone it is some ten milliseconds.
-            assert time.monotonic() - start < 20
+        assert select.select(busy, [], [], 0)[0] == [], "the long queries are still running"
     finally:
         for client in busy:
             client.close()

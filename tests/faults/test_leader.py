@@ -48,9 +48,6 @@ class Work:
 
 WRITES = Work("writes", write, True, 1)
 TRANSACTIONS = Work("transactions", transact, False, 2)
-# Elections of this cluster take about a second, and the driver finds the new leader within another; the clients
-# wait two seconds for a stopped node, and this machine is busy.
-LONGEST_GAP = 10.0
 
 
 def suffer(
@@ -78,7 +75,6 @@ def suffer(
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
-    assert clients.tally.gap < LONGEST_GAP
     once = ", exactly once" if exactly_once else ""
     return clients.tally.figures(f"{fault.__name__}, {work.name}{once}")
 

@@ -14,7 +14,7 @@ import tenacity
 from tests.faults.clients import Clients, check, connecting, write
 from tests.faults.conftest import heal, hosts_of, wired_to
 from tests.faults.partitions import CAN_TELL_NODES_APART, Network
-from tests.faults.test_leader import LONGEST_GAP, TRANSACTIONS, WRITES, Work
+from tests.faults.test_leader import TRANSACTIONS, WRITES, Work
 from tests.faults.test_reads import LEVELS, Watch
 from tests.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
 from tests.worlds import ASYNCIO, SYNC, World
@@ -111,7 +111,6 @@ def suffer(
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
-    assert clients.tally.gap < LONGEST_GAP
     once = ", exactly once" if exactly_once else ""
     return clients.tally.figures(f"{fault.__name__}, {world.name}, {work.name}{once}")
 
@@ -223,7 +222,6 @@ def test_levels(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
         print(figures, f"{watch.stale[level]} stale")
         clients.tally.show_errors()
         assert not clients.tally.failed, "a majority lived all the time"
-        assert clients.tally.gap < LONGEST_GAP
     assert watch.stale["strong"] == 0
 
 

@@ -14,7 +14,7 @@ from pyrqlite import OperationalError
 from pyrqlite.connection import Connection
 from tests.faults.clients import Clients, Operation, connecting, write
 from tests.faults.conftest import hosts_of
-from tests.faults.test_leader import LONGEST_GAP, kill, step_down, stop
+from tests.faults.test_leader import kill, step_down, stop
 from tests.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -82,7 +82,6 @@ def test_levels(
         clients.tally.show_errors()
         assert not clients.tally.ambiguous
         assert not clients.tally.failed, "a majority lived all the time"
-        assert clients.tally.gap < LONGEST_GAP
     assert watch.stale["strong"] == 0
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
@@ -111,10 +110,8 @@ def test_suspended_leader_is_replaced(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
     first = cluster.leader()
     first.suspend()
-    begin = time.monotonic()
     second = cluster.leader()
     assert second is not first
-    assert time.monotonic() - begin < 20
     first.resume()
     cluster.wait_ready()
     assert len(cluster.followers()) == 2

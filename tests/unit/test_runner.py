@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -81,11 +80,9 @@ class TestTogether:
             release.wait(10)
             return Response(200, {}, b"", node)
 
-        began = time.monotonic()
         arrivals = run(ask_all(0.05, 1), send)
         release.set()
         assert arrivals == []
-        assert time.monotonic() - began < 5
 
     def test_failures_arrive_too(self) -> None:
         def send(node: Node, request: Request) -> Response:

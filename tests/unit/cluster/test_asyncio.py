@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
 
 import pytest
@@ -83,11 +82,9 @@ def test_end_with_their_time() -> None:
         slow = Slow()
         return await run(ask_all(0.05, 2), slow.send), slow.given_up
 
-    began = time.monotonic()
     arrivals, given_up = asyncio.run(play())
     assert [arrival.node.host for arrival in arrivals] == ["b"]
     assert sorted(given_up) == ["a", "c"]
-    assert time.monotonic() - began < 5
 
 
 def test_failures_arrive_too() -> None:

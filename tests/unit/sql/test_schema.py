@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import sqlite3
-import time
 
 import apsw
 import pytest
@@ -208,19 +208,22 @@ def test_the_standard_librarys_sqlite_gives_the_same_schema() -> None:
     assert summary(of_old) == summary(of_new)
 
 
-@pytest.mark.slow
-def test_five_hundred_tables_are_no_burden() -> None:
+def steps_to_read(tables: int) -> int:
+    """Return how many hundred instructions SQLite runs to read a schema of so many tables."""
     connection = apsw.Connection(":memory:")
-    for number in range(500):
+    for number in range(tables):
         connection.execute(
             f"CREATE TABLE t{number}(id INTEGER PRIMARY KEY, a DEFAULT CURRENT_TIMESTAMP, b, c UNIQUE, d, e, f);"
             f"CREATE INDEX i{number} ON t{number}(b, c)"
         )
-    started = time.perf_counter()
-    schema = schema_of(connection)
-    assert len(schema.tables) >= 500
-    # Some 20 ms; a bound that only a mistake in the joins would break.
-    assert time.perf_counter() - started < 2
+    steps = itertools.count()
+    connection.set_progress_handler(lambda: next(steps) < 0, 100)
+    assert len(schema_of(connection).tables) >= tables
+    return next(steps)
+
+
+def test_the_work_grows_linearly_with_the_tables() -> None:
+    assert steps_to_read(500) < 12 * steps_to_read(50)
 
 
 # The texts themselves.

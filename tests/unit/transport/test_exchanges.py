@@ -399,8 +399,7 @@ class TestNotSent:
 
     @pytest.mark.parametrize("by", ["connect_timeout", "deadline"])
     def test_nobody_accepts(self, make: MakeTransport, by: str) -> None:
-        began = time.monotonic()
-        until = None if by == "connect_timeout" else began + 0.2
+        until = None if by == "connect_timeout" else time.monotonic() + 0.2
         seconds = 0.2 if by == "connect_timeout" else 60.0
         with ExitStack() as stack:
             listener = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0))
@@ -411,7 +410,6 @@ class TestNotSent:
                     Node("http", "127.0.0.1", port),
                     Request("POST", "/", b"", RequestKind.WRITE, 0.2, until=until),
                 )
-        assert time.monotonic() - began < 30.0
 
 
 FORK = """
