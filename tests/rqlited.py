@@ -8,6 +8,7 @@ import http.client
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -16,6 +17,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -86,6 +88,13 @@ def basic_authorization(username: str, password: str) -> str:
     return "Basic " + base64.b64encode(f"{username}:{password}".encode()).decode("ascii")
 
 
+@cache
+def version_of(binary: Path) -> tuple[int, ...]:
+    """The version of this rqlited, such as (10, 2, 7)."""
+    shown = subprocess.check_output([binary, "-version"], stderr=subprocess.STDOUT, text=True)
+    return tuple(map(int, re.findall(r"\d+", shown.split()[1])))
+
+
 def write_users(users: Sequence[User], directory: Path) -> Path:
     """Write the authentication file of these users into a directory."""
     directory.mkdir(parents=True, exist_ok=True)
@@ -126,11 +135,12 @@ class NodeOptions:
     raft_timeout: str = "100ms"
     extra: tuple[str, ...] = ()
 
-    def flags(self, directory: Path) -> list[str]:
+    def flags(self, binary: Path, directory: Path) -> list[str]:
         """The command-line flags; the authentication file is written into the directory."""
         flags = []
-        for name in ("heartbeat", "election", "leader-lease"):
-            flags += [f"-raft-{name}-timeout", self.raft_timeout]
+        heartbeat = "-raft-heartbeat-timeout" if version_of(binary) >= (10,) else "-raft-timeout"
+        for flag in (heartbeat, "-raft-election-timeout", "-raft-leader-lease-timeout"):
+            flags += [flag, self.raft_timeout]
         if self.foreign_keys:
             flags.append("-fk")
         if self.users:
@@ -231,7 +241,7 @@ class RqlitedNode:
         arguments = [
             *("-http-addr", self.http_address, "-raft-addr", self._raft_listener),
             *(("-raft-adv-addr", self.advertised) if self.advertised else ()),
-            *self.options.flags(self.directory),
+            *self.options.flags(self.binary, self.directory),
         ]
         if self.join:
             arguments += ["-join", ",".join(self.join), "-join-interval", "200ms"]

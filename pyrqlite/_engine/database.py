@@ -11,6 +11,7 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
 from pyrqlite._forks import with_lock
 from pyrqlite._local.file_freshness import FileFreshness
+from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._protocol.packed_read import PackedRead
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.lock_queue import LocalQueue
@@ -63,8 +64,12 @@ class SchemaCache:
     def put(self, schema: Schema | None, time_of_versions: int = 0) -> None:
         """Store a schema that was just loaded."""
         self.schema, self.time = schema, time_of_versions
-        self.packed_reads = Cache(1024)
+        self.forget_packed_reads()
         self.expires_at = time.monotonic() + _SCHEMA_SECONDS
+
+    def forget_packed_reads(self) -> None:
+        """Choose the form of each query again."""
+        self.packed_reads = Cache(1024)
 
     def time_of(self, schema: Schema | None) -> int:
         """Return the time of this schema; 0 if another thread or task has replaced it."""
@@ -95,8 +100,7 @@ class Database:
         self.trimmed_at: float | None = None
         # The causes of a DeterminismWarning that were reported.
         self.warned: set[tuple[str, ...]] = set()
-        # Whether the server's JSON functions print exactly what packed reads need; None if that is unknown.
-        self.packs: bool | None = None
+        self.capabilities = Capabilities()
 
     def expire_schema(self) -> None:
         """Load the schema again before its next use, and drop reserved keys: tables may have changed."""

@@ -12,17 +12,10 @@ from pyrqlite._engine.dry_run import DryRun
 from pyrqlite._engine.local_read import options_after, read_local, refresh_local
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_statements
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.columns import count_columns, known_columns, shows_columns
 from pyrqlite._protocol.messages import EXPLAIN, QUERY, Answer, Item, Result, decode_rows, item
-from pyrqlite._protocol.packed_read import (
-    PROBE,
-    PROBE_ANSWERS,
-    RELOAD_SCHEMA,
-    OldSchema,
-    PackedRead,
-    TooManyTerms,
-    WrongForm,
-)
+from pyrqlite._protocol.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transaction import versions
@@ -158,7 +151,10 @@ def _packed(database: Database, query: Query, schema: Schema | None) -> PackedRe
     """Return the form of a query. Without a schema, the server has to tell its columns."""
     width = database.widths.get(query.statement.text)
     columns = known_columns(query.original, schema) if schema and width is None else None
-    return PackedRead(query, columns, width or count_columns(query.statement))
+    capabilities = database.capabilities
+    # The first read expects a new server. `read_rows` repeats it if that was wrong.
+    is_old = capabilities.sqlite_version is not None and not capabilities.has_exact_json_reals
+    return PackedRead(query, columns, width or count_columns(query.statement), long_reals=is_old)
 
 
 def last_write(session: Session) -> Flow[int]:
@@ -174,37 +170,35 @@ def read_rows(
     snapshot: Snapshot | None = None,
     read: PackedRead | None = None,
 ) -> Flow[Outcome]:
-    """Return the rows of a query that is sent by `send`: exact, if the server's SQLite can pack them."""
+    """Return the rows of a query that is sent by `send`, exact."""
     database = session.database
     text = query.statement.text
     read = read or _packed(database, query, None)
-    packs = database.packs is not False
+    capabilities = database.capabilities
     for _ in range(5):
-        items = read.items(query.values) if packs else [RELOAD_SCHEMA, item(text, query.values)]
-        probes = database.packs is None
-        if probes:
-            items.append(PROBE)
+        items = read.items(query.values)
+        is_first = capabilities.sqlite_version is None
+        if is_first:
+            items.append(CAPABILITIES_QUERY)
         if snapshot is None:
             results: Sequence[Result] = (yield from send(items)).results
         elif read.is_by_key and len(items) == len(snapshot.items) == 1 and database.clock.latest:
             results = yield from snapshot.send_by_key(send, items[0])
         else:
             results = yield from snapshot.send(send, items)
-        if probes:
-            *results, probe = results
-            packs = database.packs = probe.error is None and probe.values[0][0] in PROBE_ANSWERS
-            if not packs:
-                continue
-        if not packs:
-            return decode(results[-1])
+        if is_first and len(results) == len(items):  # a dry run ends at an error
+            *results, found = results
+            capabilities.note_result(found)
+        if not (read.long_reals or capabilities.has_exact_json_reals):
+            database.schema_cache.forget_packed_reads()
+            read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
+            continue
         try:
             described, rows = read.answer(results)
             return Outcome(described, rows, len(rows))
         except WrongForm as wrong:
-            read = PackedRead(query, None, wrong.width, wrong.packing)
+            read = PackedRead(query, None, wrong.width, wrong.packing, long_reals=read.long_reals)
             database.widths.put(text, wrong.width)
-        except TooManyTerms:
-            packs = False
     raise InternalError(
         "the columns of a query changed with every attempt to read it: run it again"
     )

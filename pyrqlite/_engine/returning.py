@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from pyrqlite._cluster.send import send_request
+from pyrqlite._engine.dry_run import dry_run
+from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._protocol.messages import PARSE, dumps, parse_answer
+from pyrqlite._protocol.messages import PARSE, dumps, item, parse_answer
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import NotSupportedError, OperationalError
@@ -21,24 +23,44 @@ def with_blank(statement: Statement) -> str:
 
 
 def check_understood(
-    session: Session, statement: Statement, text: str, options: CallOptions
+    session: Session, prepared: Prepared, text: str, options: CallOptions
 ) -> Flow[None]:
     """Raise NotSupportedError if the server would lose the rows of a RETURNING. Nothing is applied.
 
-    `text` is `statement` as it is sent, with clocks frozen. The server is asked once for each statement, since its
-    parser does not care for other constants. Servers before 9.4 cannot be asked.
+    `text` is the statement as it is sent, with clocks frozen. The server is asked once for each, since its
+    parser does not care for other constants.
     """
-    refusals = session.database.parser_refusals
+    statement, refusals = prepared.completed, session.database.parser_refusals
     refusal = refusals.get(statement.text)
     if refusal is None:
-        refusal = yield from _send_to_parser(session, text, options)
-        refusals.put(statement.text, refusal)
+        if session.database.capabilities.has_parser_endpoint:
+            refusal = yield from _send_to_parser(session, text, options)
+        else:
+            refusal = yield from _explain(session, prepared, text)
+        if refusal is not None:
+            refusals.put(statement.text, refusal)
     if refusal:
         raise NotSupportedError(
             f"the server would apply this statement and lose the rows of its RETURNING, since its parser "
             f"does not understand it ({refusal}): nothing was sent; write it in simpler syntax, or read the "
             "rows by a SELECT"
         )
+
+
+def _explain(session: Session, prepared: Prepared, text: str) -> Flow[str | None]:
+    """Ask an old server: it shows the rows of an EXPLAIN of a write only if it finds a RETURNING there.
+
+    Returns None if that cannot be told, since SQLite refuses the statement or the user may not read.
+    """
+    if prepared.schema is None:
+        return None
+    log = session.work.log
+    earlier = log.items if log is not None and log.changes_schema else ()
+    found = yield from dry_run(session, [*earlier, item(f"EXPLAIN {text}", prepared.values)])
+    result = found.results[-1]
+    if result.error is not None:
+        return None
+    return "" if result.columns else "rqlite 10 understands more"
 
 
 def _send_to_parser(session: Session, text: str, options: CallOptions) -> Flow[str]:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.session import Session, send_query
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import Item, Result, first_error
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
 from pyrqlite._sql.tokens import quote_name
@@ -22,7 +23,7 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     cache = session.database.schema_cache
     if cache.is_fresh():
         return cache.schema
-    items: list[Item] = [*SCHEMA_QUERIES, CLOCK]
+    items: list[Item] = [*SCHEMA_QUERIES, CAPABILITIES_QUERY, CLOCK]
     try:
         answer = yield from send_query(session, items, "strong")
     except OperationalError as error:
@@ -30,7 +31,8 @@ def current_schema(session: Session) -> Flow[Schema | None]:
             raise
         cache.put(None)
         return None
-    *results, clock = answer.results
+    *results, capabilities, clock = answer.results
+    session.database.capabilities.note_result(capabilities)
     cache.put(schema_from_results(results, cache.schema), session.database.clock.read(clock))
     return cache.schema
 
@@ -51,8 +53,8 @@ def schema_after(session: Session, items: Sequence[Item]) -> Flow[Schema]:
     return schema_from_results(results[len(items) :], session.database.schema_cache.schema)
 
 
-def learn_columns(session: Session, schema: Schema, view: View) -> Flow[None]:
-    """Add the columns of a view to what is derived from the schema.
+def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:
+    """Add the columns of a view or a virtual table to what is derived from the schema.
 
     The schema's own queries leave them out, since one broken view would fail them all.
     """

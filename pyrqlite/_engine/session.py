@@ -34,6 +34,7 @@ from pyrqlite.errors import InterfaceError, InternalError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, LEVELS, Options, check_timeout, duration
 
 DEFAULT: Any = object()
+_LINEARIZABLE = "&level=linearizable"
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
 
 
@@ -220,10 +221,22 @@ def send_statements(
 
     Raises the error of the request as a whole; those of statements are in their results.
     """
+    capabilities = session.database.capabilities
+    if not capabilities.is_supported:
+        raise capabilities.too_old()
+    if _LINEARIZABLE in target and not capabilities.has_linearizable_reads:
+        target = target.replace(_LINEARIZABLE, "&level=strong")
     request = Request("POST", target, dumps(items), kind, timeout)
     if session.cluster.log_values:
         logger.debug("%s %s: %s", request.method, target, (request.body or b"").decode())
     answered = yield from send_request(session.cluster, request)
+    version = answered.headers.get("x-rqlite-version", "") or ""
+    if version not in capabilities.headers:
+        capabilities.note_header(version)
+    was_weak = _LINEARIZABLE in target and not capabilities.has_linearizable_reads
+    if kind.repeatable and (was_weak or not capabilities.is_supported):
+        # Only this answer has shown that the node is old.
+        return (yield from send_statements(session, target, items, timeout, kind))
     try:
         answer = parse_answer(answered.body)
     except InternalError as error:

@@ -19,7 +19,7 @@ from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction_write import write_in
-from pyrqlite._protocol.columns import HEX
+from pyrqlite._protocol.columns import HEX, with_long_reals
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._protocol.packed_read import columns_query, unpack_columns
 from pyrqlite._sql.ddl import query_of_create
@@ -181,7 +181,8 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
             log.observe_error(observation, error)
         raise
     if is_observed:
-        again = _repetition(query.statement, len(outcome.columns or ()))
+        long_reals = not session.database.capabilities.has_exact_json_reals
+        again = _repetition(query.statement, len(outcome.columns or ()), long_reals)
         observation = Observation(
             query.original.text,
             find_names,
@@ -243,13 +244,14 @@ class _Repetition(NamedTuple):
 
 
 @cached
-def _repetition(statement: Statement, width: int) -> _Repetition:
+def _repetition(statement: Statement, width: int, long_reals: bool) -> _Repetition:
     def unpack(results: Sequence[Result]) -> ObservedRows:
         return unpack_columns(results[-1].check().values[0], [("", "")] * width)
 
     is_random = calls_in(statement).is_random
     is_ordered = statement.find("ORDER") is not None and not is_random
-    return _Repetition(columns_query(statement, (HEX,) * width), unpack, is_ordered, is_random)
+    packing = with_long_reals(HEX) if long_reals else HEX
+    return _Repetition(columns_query(statement, (packing,) * width), unpack, is_ordered, is_random)
 
 
 def _read_plain(

@@ -119,7 +119,7 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
     statement, schema = prepared.statement, prepared.schema
     changes_schema = statement.kind is StatementKind.DEFINITION
     if changes_schema and not log.changes_schema and schema is not None:
-        log.copy = LocalCopy.of(schema)
+        log.copy = LocalCopy.of(schema, session.database.capabilities.encoding)
     result = log.copy.run(statement, prepared.values) if log.copy is not None else None
     if result is None:
         return None

@@ -167,9 +167,14 @@ def returning_text(
     Raises NotSupportedError if the server would lose the rows.
     """
     statement, schema = prepared.statement, prepared.schema
-    packed = pack_returning(statement, schema) if schema is not None else None
-    text = packed.text if packed is not None else with_blank(statement)
-    yield from check_understood(session, prepared.completed, text, options)
+    packed = pack_returning(statement, schema)
+    if packed is None:
+        text = with_blank(statement)
+    elif session.database.capabilities.has_exact_json_reals:
+        text = packed.text
+    else:
+        text = packed.text_with_long_reals
+    yield from check_understood(session, prepared, text, options)
     return text, packed
 
 
@@ -183,7 +188,7 @@ def returned(result: Result, packed: PackedReturning | None) -> Outcome:
     if packed is None:
         columns = list(zip(result.columns, result.types, strict=True))
         return Outcome(columns, decode_rows(result), len(result.values))
-    rows, lastrowid = packed.rows([row[0] for row in result.values])
+    rows, lastrowid = packed.rows(result.values)
     return Outcome(list(packed.columns), rows, len(rows), lastrowid)
 
 
@@ -234,7 +239,8 @@ def packed_items(
     how = bulk_insert.packable(statement)
     if how is None:
         return None
-    pack = partial(bulk_insert.pack, how, statement, rows, adapt, limit=limit)
+    is_exact = session.database.capabilities.has_exact_json_reals
+    pack = partial(bulk_insert.pack, how, statement, rows, adapt, limit=limit, packs_reals=is_exact)
     try:
         if unkeyed is None:
             return [*pack()]

@@ -13,7 +13,7 @@ import math
 import operator
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
 from pyrqlite._protocol.messages import dumps
@@ -99,7 +99,7 @@ def _is_deterministic(tokens: Sequence[Token], index: int) -> bool:
 
 
 class NotPackable(Exception):
-    """A value cannot be packed: an infinity, or a blob if the server has no unhex()."""
+    """A value cannot be packed: an infinity, or a float that the server may not read exactly."""
 
 
 def pack(
@@ -111,11 +111,13 @@ def pack(
     limit: int,
     first_key: tuple[int, str] | None = None,
     skips_rows: bool = False,
+    packs_reals: bool = True,
 ) -> list[list[Any]]:
     """Return the statements that insert `rows`, each with its one parameter.
 
     `first_key` is the place of a NULL in the row, and SQL: this column counts up from there. After the first
     statement, SQLite itself makes the keys that follow, unless the INSERT `skips_rows`, perhaps all of them.
+    `packs_reals` says whether the server reads a REAL in JSON exactly.
 
     Raises what binding the rows one by one would raise, NotPackable, and DataError for more than `limit` bytes.
     """
@@ -124,6 +126,8 @@ def pack(
     size = 0
     for chunk in _chunks(rows):
         fit, contents = _fit_rows(statement, chunk, adapt)
+        if not packs_reals and float in map(type, chain.from_iterable(fit)):
+            raise NotPackable
         text = dumps(fit).decode()
         size += len(text)
         if size > limit:

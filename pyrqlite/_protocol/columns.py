@@ -13,7 +13,7 @@ from pyrqlite._sql.tokens import Token, TokenKind, quote_name
 
 # SQL for a value inside a JSON array; `{0}` is the value.
 #
-# A number or NULL.
+# An integer or NULL.
 PLAIN = "{0}"
 # A stored value: no function has made it, so SQLite does not take a text for JSON. A list of one marks a blob.
 STORED = "CASE typeof({0}) WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
@@ -21,17 +21,34 @@ STORED = "CASE typeof({0}) WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
 EXACT = (
     "CASE typeof({0}) WHEN 'text' THEN {0}||'' WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
 )
-# Any value, for texts that may be invalid UTF-8: they travel as hex too, marked by a list of two.
+# Any value, for texts that may be invalid UTF-8: they travel as hex too, with a letter that shows the encoding.
 HEX = (
-    "CASE typeof({0}) WHEN 'text' THEN json_array(hex({0}),0) "
+    "CASE typeof({0}) WHEN 'text' THEN json_array(hex({0}),hex('a')) "
     "WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
 )
+
+# A REAL, for a SQLite that writes only 15 digits into JSON. printf() writes enough of them, but beyond about 1e100
+# and 1e-80 the last ones are wrong. Such a number is scaled by a power of two, which loses nothing, and travels
+# as a list of its digits and the exponent.
+_LONG_REAL = (
+    "json(CASE"
+    """ WHEN abs({0})>1e230 THEN printf('["%!0.20g",1024]',{0}/{k}/{k}/{k}/{k})"""
+    """ WHEN abs({0})>1e76 THEN printf('["%!0.20g",512]',{0}/{k}/{k})"""
+    """ WHEN abs({0})>1e-76 OR {0}=0 THEN printf('%!0.20g',{0})"""
+    """ WHEN abs({0})>1e-230 THEN printf('["%!0.20g",-512]',{0}*{k}*{k})"""
+    """ ELSE printf('["%!0.20g",-1024]',{0}*{k}*{k}*{k}*{k}) END)"""
+).replace("{k}", f"{2**256:.18e}")
 
 _VERSION_QUERY = "SELECT schema_version FROM pragma_schema_version"
 SCHEMA_VERSION = f"({_VERSION_QUERY})"
 # Of SQLite, in a result and as arguments of a function. The version of the schema is one more.
 _MAX_COLUMNS, _MAX_ARGUMENTS = 2000, 100
 _AFTER_FROM = frozenset({"WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT"})
+
+
+def with_long_reals(packing: str) -> str:
+    """Return a packing that is exact even if the server's JSON functions round a REAL."""
+    return packing.replace(" ELSE ", f" WHEN 'real' THEN {_LONG_REAL} ELSE ")
 
 
 class ResultColumns(NamedTuple):
@@ -203,7 +220,9 @@ def _item(statement: Statement, start: int, end: int) -> _Item | None:
     name = alias or statement.text[tokens[start].start : after].rstrip()
     is_number = stop == start + 1 and tokens[start].kind is TokenKind.NUMBER
     is_count = tokens[start].keyword == "COUNT" and closing(tokens, start) == stop - 1
-    return _Item(name, (), PLAIN if is_number or is_count else EXACT)
+    if is_count:
+        return _Item(name, (), PLAIN)
+    return _Item(name, (), STORED if is_number else EXACT)
 
 
 def split_alias(tokens: Sequence[Token], start: int, end: int) -> tuple[str, int]:

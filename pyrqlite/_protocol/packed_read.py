@@ -15,22 +15,22 @@ column, the version of the schema):
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Any
 
-from pyrqlite._protocol.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns
+from pyrqlite._protocol.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns, with_long_reals
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
 from pyrqlite._sql.statement import Query, Statement
-from pyrqlite.errors import DataError, OperationalError
+from pyrqlite.errors import DataError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
-# SQLite before 3.42 or so prints [0.3,Inf] here.
-PROBE = "SELECT json_array(0.1+0.2, 9e999, -9e999)"
-PROBE_ANSWERS = ("[0.30000000000000004,9.0e+999,-9.0e+999]", "[0.30000000000000004,9e999,-9e999]")
+# By the bytes of the letter "a".
+_ENCODINGS = {"61": "utf-8", "6100": "utf-16-le", "0061": "utf-16-be"}
 _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has")
 
 
@@ -50,30 +50,36 @@ class OldSchema(Exception):
     """The schema that has told the columns is not the one of the node."""
 
 
-class TooManyTerms(Exception):
-    """A compound query has as many SELECTs as SQLite allows, and the packed form adds one."""
-
-
 class PackedRead:
     """The form in which a query of `width` columns travels; if `width` is None, only their names are asked for.
 
     If `columns` is None, the server tells them, and `packing` is the SQL that packs the values of each.
+    `long_reals` is for servers whose JSON functions round a REAL.
     """
 
     def __init__(
-        self, query: Query, columns: ResultColumns | None, width: int | None, packing: str = EXACT
+        self,
+        query: Query,
+        columns: ResultColumns | None,
+        width: int | None,
+        packing: str = EXACT,
+        *,
+        long_reals: bool = False,
     ) -> None:
         self.columns, self.width, self.packing = columns, width, packing
-        self.is_by_key = columns is not None and columns.by_key is not None
-        statement = query.statement
+        self.long_reals = long_reals
+        by_key = None if columns is None or long_reals else columns.by_key
+        self.is_by_key = by_key is not None
         self._names = names_query(query.original, width) if columns is None else None
-        if columns is None:
-            self._rows = None if width is None else columns_query(statement, (packing,) * width)
-        elif columns.by_key is not None:
-            self._rows = columns.by_key.query(statement.text)
-        else:
-            with_version = columns.schema_version is not None
-            self._rows = columns_query(statement, columns.packings, with_version=with_version)
+        packings = (packing,) * (width or 0) if columns is None else columns.packings
+        if long_reals:
+            packings = tuple(map(with_long_reals, packings))
+        self._rows: str | None = None
+        if by_key is not None:
+            self._rows = by_key.query(query.statement.text)
+        elif packings:
+            with_version = columns is not None and columns.schema_version is not None
+            self._rows = columns_query(query.statement, packings, with_version=with_version)
 
     def items(self, values: Sequence[Value]) -> list[Item]:
         """Return the statements to send, in one snapshot."""
@@ -85,7 +91,7 @@ class PackedRead:
     def answer(self, results: Sequence[Result]) -> tuple[list[tuple[str, str]], Rows]:
         """Return names and declared types, and the rows, from the results of `items`.
 
-        Raises the query's error, WrongForm, OldSchema and TooManyTerms.
+        Raises the query's error, WrongForm and OldSchema.
         """
         packed = results[-1]
         if self.columns is not None:
@@ -119,7 +125,9 @@ class PackedRead:
         if self.columns is not None and "JSON cannot hold BLOB" in text:
             return OldSchema()  # the rowid is not a number any more
         if "too many terms in compound SELECT" in text:
-            return TooManyTerms()
+            return NotSupportedError(
+                "too many terms in compound SELECT: the driver adds one to read exact values, so use at most 499"
+            )
         if "string or blob too big" in text:
             return DataError(
                 "the rows of this query are larger than SQLite's longest string (1e9 bytes): read them in parts, "
@@ -210,13 +218,16 @@ def unpack_rows(texts: Iterable[str]) -> Rows:
 def _decode_marked(value: Any, column: str = "") -> Any:
     if type(value) is not list:
         return value
+    if type(value[-1]) is int:
+        return math.ldexp(float(value[0]), value[1])
     data = bytes.fromhex(value[0])
     if len(value) == 1:
         return data
+    encoding = _ENCODINGS[value[1]]
     try:
-        return data.decode()
+        return data.decode(encoding)
     except UnicodeDecodeError:
-        shown = data.decode(errors="backslashreplace")
+        shown = data.decode(encoding, errors="backslashreplace")
         raise OperationalError(
             f"Could not decode to UTF-8 column {column!r} with text {shown!r}: read it as CAST({column} AS BLOB)"
         ) from None

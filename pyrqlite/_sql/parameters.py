@@ -142,8 +142,8 @@ class Bound:
     templates: dict[int, str]
 
 
-# The plus removes the affinity that CAST gives and `?` does not have.
-_AS_TEXT = "(+CAST({} AS TEXT))"
+# A text that looks like a blob travels with one more character in front.
+_AS_TEXT = "substr({},2)"
 _TIMES_INFINITY = "({}*9e999)"
 
 
@@ -161,7 +161,7 @@ def bind(values: Sequence[object], adapt: Adapt) -> Bound:
             if not fit.isascii():
                 fit.encode()  # raises UnicodeEncodeError now, not at the commit
             if "'" in fit and _BLOB_LOOKALIKE.fullmatch(fit):
-                fit = fit.encode()
+                fit = f"_{fit}"
                 templates[len(bound) + 1] = _AS_TEXT
         elif type(fit) is int:
             if not _INT_MIN <= fit <= _INT_MAX:

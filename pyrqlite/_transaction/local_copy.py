@@ -16,6 +16,7 @@ from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.tokens import quote_text
 from pyrqlite._transaction.footprint import hides_reads
 from pyrqlite._transaction.version_names import DEFINITION, EVERYTHING, Names
 from pyrqlite.types import Value
@@ -42,12 +43,13 @@ class LocalCopy:
     The rows of all other tables, `_unknown`, are not here.
     """
 
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, schema: Schema, encoding: str = "UTF-8") -> None:
         """Copy a schema. Raises sqlite3.Error if this SQLite does not understand it."""
         self._copy = sqlite3.connect(
             ":memory:", isolation_level=None, cached_statements=0, check_same_thread=False
         )
         weakref.finalize(self, self._copy.close)
+        self._copy.execute(f"PRAGMA encoding = {quote_text(encoding)}")
         objects: list[Sequence[Any]] = json.loads(schema.answers[0])
         for _, name, _, sql in sorted(objects, key=lambda found: found[0] != "table"):
             if sql is not None and not name.startswith("sqlite_"):
@@ -56,10 +58,10 @@ class LocalCopy:
         self._unknown = self._names()
 
     @classmethod
-    def of(cls, schema: Schema) -> Self | None:
+    def of(cls, schema: Schema, encoding: str) -> Self | None:
         """Return a copy of the schema; None if this SQLite does not understand it."""
         try:
-            return cls(schema)
+            return cls(schema, encoding)
         except _ERRORS:
             return None
 

@@ -108,11 +108,16 @@ def test_values_of_many_rows(connection: Connection) -> None:
         assert connection.execute(f"VALUES {text}").fetchall() == rows
 
 
-@pytest.mark.parametrize("arms", [2, 499, 500])
+@pytest.mark.parametrize("arms", [2, 499])
 def test_compound_of_many_arms(connection: Connection, arms: int) -> None:
     sql = " UNION ALL ".join(f"SELECT {number}" for number in range(arms))
     for _ in range(2):
         assert connection.execute(sql).fetchall() == [(number,) for number in range(arms)]
+
+
+def test_compound_that_cannot_be_read_exactly(connection: Connection) -> None:
+    with pytest.raises(connection.NotSupportedError, match="at most 499"):
+        connection.execute(" UNION ALL ".join(["SELECT x'ff'"] * 500))
 
 
 def test_deep_expressions(connection: Connection) -> None:

@@ -13,6 +13,7 @@ import pyrqlite
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._engine.session import CallOptions, Session, call_options
+from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._runner import Sender, run
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.versions import check_and_note
@@ -185,7 +186,7 @@ def session(schema: Schema | None = None, **given: Any) -> Session:
     }
     options.update(given)
     made = pyrqlite.connect(autocommit=True, **options).session
-    made.database.packs = True
+    made.database.capabilities = Capabilities((10, 2, 7), (3, 53, 0), "UTF-8")
     made.database.schema_cache.put(schema)
     return made
 

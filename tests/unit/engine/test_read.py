@@ -11,7 +11,6 @@ import pytest
 from pyrqlite import DatabaseError, DataError, InterfaceError, OperationalError, ProgrammingError
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.session import Outcome, Session
-from pyrqlite._protocol.packed_read import PROBE
 from pyrqlite._transaction.driver_tables import VERSIONS, create
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Nodes, options_of, results, session
@@ -20,10 +19,9 @@ from tests.unit.nodes import Nodes, options_of, results, session
 class Asker:
     """Asks one local node, always by the same session."""
 
-    def __init__(self, local: LocalNode, packs: bool | None = True) -> None:
+    def __init__(self, local: LocalNode) -> None:
         self.local = local
         self.session: Session = session(local.schema())
-        self.session.database.packs = packs
         self.targets: list[str] = []
 
     def outcome(self, sql: str, values: Any = (), **options: Any) -> Outcome:
@@ -269,39 +267,6 @@ class TestTexts:
         for sql in ("SELECT a FROM t", "SELECT * FROM t", "SELECT a FROM t ORDER BY rowid"):
             for _ in range(3):
                 assert asker.rows(sql) == [(blob,), ("text",)]
-
-
-class TestServersThatCannotPack:
-    def tampered(self, sql: str, result: dict[str, Any]) -> dict[str, Any]:
-        return {**result, "values": [["[0.3,Inf,-Inf]"]]} if sql == PROBE else result
-
-    def test_are_asked_plainly(self) -> None:
-        local = LocalNode(
-            "CREATE TABLE t (a)", "INSERT INTO t VALUES ('x'), (2)", tamper=self.tampered
-        )
-        asker = Asker(local, packs=None)
-        assert asker.rows("SELECT a, 1 FROM t") == [("x", 1), (2, 1)]
-        assert asker.session.database.packs is False
-        assert asker.rows("SELECT a, 1 FROM t") == [("x", 1), (2, 1)]
-        assert asker.statements == [2]
-
-    def test_probe_is_sent_once(self) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)"), packs=None)
-        asker.rows("SELECT a FROM t")
-        assert PROBE in asker.local.requests[0]
-        asker.rows("SELECT a, a FROM t")
-        assert PROBE not in asker.local.requests[0]
-        assert asker.session.database.packs is True
-
-    def test_probe_that_fails(self) -> None:
-        def refuse(sql: str, result: dict[str, Any]) -> dict[str, Any]:
-            return {"error": "no such function: json_array"} if "json_" in sql else result
-
-        asker = Asker(
-            LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (7)", tamper=refuse), packs=None
-        )
-        assert asker.rows("SELECT a FROM t") == [(7,)]
-        assert asker.session.database.packs is False
 
 
 class TestErrors:

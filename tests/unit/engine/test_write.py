@@ -172,9 +172,9 @@ class TestValues:
     def test_texts_that_the_server_takes_for_blobs(self, text: str) -> None:
         _, nodes = wrote("INSERT INTO t(a, b) VALUES (?, ?)", (text, "plain"))
         ((sql, first, second),) = nodes.sent[0].own_statements
-        assert "CAST(? AS TEXT)" in sql
+        assert "substr(?,2)" in sql
         assert sql.count("?") == 2
-        assert first == f"x'{text.encode().hex()}'"
+        assert first == f"_{text}"
         assert second == "plain"
 
     @pytest.mark.parametrize(("value", "factor"), [(math.inf, 1), (-math.inf, -1)])

@@ -14,8 +14,6 @@ from hypothesis import strategies as st
 from pyrqlite import OperationalError
 from pyrqlite._protocol.columns import EXACT, HEX, count_columns, known_columns
 from pyrqlite._protocol.packed_read import (
-    PROBE,
-    PROBE_ANSWERS,
     WrongForm,
     columns_query,
     names_query,
@@ -174,8 +172,8 @@ def test_texts_that_are_no_utf8() -> None:
     with pytest.raises(WrongForm):
         unpack_columns(['["a\ufffd"]'], names)
     with pytest.raises(OperationalError, match=r"UTF-8.*'name'.*\\xff"):
-        unpack_columns(['[["41FF",0]]'], names)
-    assert unpack_columns(['[["EFBFBD",0],["FF"],null,9.0e+999]'], names) == [
+        unpack_columns(['[["41FF","61"]]'], names)
+    assert unpack_columns(['[["EFBFBD","61"],["FF"],null,9.0e+999]'], names) == [
         ("\ufffd",),
         (b"\xff",),
         (None,),
@@ -246,9 +244,3 @@ def test_columns_that_only_the_server_can_tell(sql: str) -> None:
     connection.execute(TABLES)
     schema = schema_from_rows([connection.execute(query).get for query in SCHEMA_QUERIES])
     assert known_columns(parse(sql), schema) is None
-
-
-def test_probe_tells_exact_servers() -> None:
-    connection = apsw.Connection(":memory:")
-    assert connection.execute(PROBE).get in PROBE_ANSWERS
-    assert "[0.3,Inf,-Inf]" not in PROBE_ANSWERS
