@@ -11,7 +11,8 @@ from urllib.parse import quote, urlencode
 from django.db.backends.base.client import BaseDatabaseClient
 from django.db.utils import NotSupportedError
 
-from pyrqlite.options import Options
+from pyrqlite.node import Node
+from pyrqlite.options import TLS_OPTIONS, Options
 
 _TLS = ("ca_cert", "client_cert", "client_key", "insecure")
 
@@ -41,12 +42,9 @@ class DatabaseClient(BaseDatabaseClient):
                 "dbshell: a server in this process has no shell. Start it as a process of its own, by "
                 "python -m rqlite_embedded, and set its HOST and PORT."
             )
-        address, _, _ = str(params.get("host", "localhost")).partition(",")
-        host, _, named = address.strip().rpartition(":")
-        if not host or not named.isdigit():
-            host, named = address.strip(), str(params.get("port", 4001))
-        args = [cls.executable_name, "-H", host, "-p", named]
-        args += ["-s", str(params.get("scheme", "http"))]
+        node = _nodes(params)[0]
+        host, _, port = node.netloc.rpartition(":")
+        args = [cls.executable_name, "-H", host, "-p", port, "-s", node.scheme]
         if params.get("user"):
             args += ["-u", f"{params['user']}:{params.get('password') or ''}"]
         if params.get("ca_cert"):
@@ -56,10 +54,14 @@ class DatabaseClient(BaseDatabaseClient):
         return [*args, *parameters], None
 
 
+def _nodes(params: Mapping[str, Any]) -> list[Node]:
+    names = ("scheme", "host", "port", *TLS_OPTIONS)
+    return Options(**{name: params[name] for name in names if name in params}).nodes()
+
+
 def _url(params: Mapping[str, Any]) -> str:
     """Return the URL of the cluster, with the password and the options for TLS."""
-    names = ("scheme", "host", "port")
-    nodes = Options(**{name: params[name] for name in names if name in params}).nodes()
+    nodes = _nodes(params)
     user = quote(str(params.get("user") or ""), safe="")
     if params.get("password"):
         user += f":{quote(str(params['password']), safe='')}"

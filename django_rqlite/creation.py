@@ -38,6 +38,11 @@ class DatabaseCreation(BaseDatabaseCreation):
         name = self.connection.settings_dict["TEST"]["NAME"] or ":memory:"
         return os.fspath(name)
 
+    def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
+        # From verbosity 2 on Django prints the name, which may be a URL with a password.
+        is_url = ":/" in str(database_name) or "@" in str(database_name)
+        return str(super()._get_database_display_str(1 if is_url else verbosity, database_name))
+
     def destroy_test_db(
         self,
         old_database_name: str | None = None,

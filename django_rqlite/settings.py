@@ -84,10 +84,9 @@ def _is_url(name: object) -> bool:
 
 
 def _port(value: object) -> int:
-    try:
-        return int(str(value))
-    except ValueError:
-        raise ImproperlyConfigured(f"PORT {value!r} is not a number") from None
+    if not str(value).strip().isdecimal():
+        raise ImproperlyConfigured("PORT is not a number")
+    return int(str(value))
 
 
 def _options(settings_dict: Mapping[str, Any]) -> dict[str, Any]:

@@ -6,17 +6,20 @@ import argparse
 import atexit
 import contextlib
 import dataclasses
+import getpass
 import json
 import os
 import re
 import signal
 import sys
 import threading
+import warnings
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pyrqlite
 from pyrqlite._verify import verify
+from pyrqlite.options import Options, resolve
 
 if TYPE_CHECKING:
     from pyrqlite._cluster.node_info import NodeInfo
@@ -33,8 +36,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
 
 
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        """Exit with the message, but without the URL that it may quote."""
+        super().error(re.sub(r"\S*(:\S.*@|:/)\S*", "URL", message))
+
+
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m pyrqlite", description="A driver for rqlite.")
+    parser = _Parser(prog="python -m pyrqlite", description="A driver for rqlite.")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     compare = _command(commands, "verify", None, "compare what the nodes of a cluster hold")
     compare.set_defaults(run=_verify)
@@ -112,16 +121,34 @@ def _command(commands: Any, name: str, run: Any, help: str) -> argparse.Argument
     )
     parser.add_argument(
         "url",
-        help="any node, with all options of connect(): http://user:password@host:4001?ca_cert=...",
+        help="any node, with all options of connect(): https://user@host:4001?ca_cert=... "
+        "The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
     )
     parser.set_defaults(parser=parser, run=lambda options: _with_admin(run, options))
     return parser
+
+
+def _password(url: str) -> str | None:
+    """Return the password of the URL's user: from the URL, the environment or the terminal."""
+    given = resolve(Options(url))
+    if given.user is None or given.password is not None:
+        return given.password
+    if "RQLITE_PASSWORD" in os.environ:
+        return os.environ["RQLITE_PASSWORD"]
+    # Without a terminal getpass would read the standard input, which may hold the file to load.
+    with (
+        warnings.catch_warnings(action="error"),
+        contextlib.suppress(getpass.GetPassWarning, EOFError),
+    ):
+        return getpass.getpass()
+    raise pyrqlite.InterfaceError("the user needs a password: set the variable RQLITE_PASSWORD")
 
 
 def _verify(options: argparse.Namespace) -> int:
     """Compare and print; return 0 if all nodes hold the same, else 1."""
     report = verify(
         options.url,
+        password=_password(options.url),
         tables=options.table,
         most_rows=options.rows,
         wait=options.wait,
@@ -222,7 +249,8 @@ def _keys() -> Iterator[Callable[[], str]]:
 
 
 def _with_admin(run: Any, options: argparse.Namespace) -> int:
-    with contextlib.closing(pyrqlite.connect(options.url)) as connection:
+    connection = pyrqlite.connect(options.url, password=_password(options.url))
+    with contextlib.closing(connection):
         return int(run(connection.admin, options) or 0)
 
 

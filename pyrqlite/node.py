@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from ipaddress import IPv6Address
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-_HOST = re.compile(r"[\w.:%-]+")
+_ADDRESS = re.compile(r"([\w.-]+|\[[\w.:%-]+\])(:\d*)?")
+_URL = re.compile(r"(https?)://(?:[^/?#]*@)?([^/?#@]*)(?:[/?#][^@]*)?", re.IGNORECASE)
 
 
 class Node(NamedTuple):
@@ -31,12 +34,29 @@ class Node(NamedTuple):
 EMBEDDED = Node("embedded", "", 0)
 
 
+def split_address(address: str) -> tuple[str, int | None]:
+    """Return the host and the port of `host`, `host:port`, `[IPv6]:port` or `IPv6`.
+
+    Raises ValueError, which does not quote the address: a malformed one may hold a password.
+    """
+    if address.count(":") > 1 and "[" not in address:
+        address = f"[{address}]"
+    with suppress(ValueError):
+        parts = urlsplit(f"//{address}")
+        if _ADDRESS.fullmatch(address) and parts.hostname and parts.port != 0:
+            if "[" in address:
+                IPv6Address(parts.hostname)  # urlsplit checks it only since Python 3.11.4
+            return parts.hostname, parts.port
+    raise ValueError(
+        "a host has to be written as host, host:port or [address]:port, with a port from 1 to 65535"
+    )
+
+
 def node_from_url(url: str) -> Node:
     """Return the node that a URL, such as a Location header, points to; raises ValueError if it is not one."""
-    parts = urlsplit(url)
-    if parts.scheme not in ("http", "https") or not _HOST.fullmatch(parts.hostname or ""):
-        raise ValueError(f"{url!r} is not the address of a node")
-    port = (443 if parts.scheme == "https" else 80) if parts.port is None else parts.port
-    if not port:
-        raise ValueError(f"{url!r} has no port of a node")
-    return Node(parts.scheme, parts.hostname or "", port)
+    match = _URL.fullmatch(url)
+    if match is None:
+        raise ValueError("it is not the address of a node")
+    scheme = match[1].lower()
+    host, port = split_address(match[2])
+    return Node(scheme, host, port or (443 if scheme == "https" else 80))

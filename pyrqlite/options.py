@@ -10,12 +10,13 @@ import os
 import re
 import threading
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qsl, unquote
 
 from pyrqlite.errors import InterfaceError
-from pyrqlite.node import EMBEDDED, Node
+from pyrqlite.node import EMBEDDED, Node, split_address
 from pyrqlite.row import R, RowFactory
 from pyrqlite.selectors import NodeSelector, make_selector
 
@@ -35,8 +36,16 @@ SQLITE3_LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 LEVELS = ("none", "weak", "linearizable", "strong", "auto")
 UNLIMITED_REDIRECTS = -1
 DEFAULT_PORT = 4001
+TLS_OPTIONS = ("ca_cert", "client_cert", "client_key", "insecure", "ssl_context")
 _TRUE, _FALSE = ("1", "true", "yes", "on", ""), ("0", "false", "no", "off")
 _DURATION = re.compile(r"(?:\d+(?:\.\d*)?(?:ns|us|µs|ms|s|m|h))+")
+_URL_IN_PATH = re.compile(
+    r"""\b(https?|rqlite[+\w]*)(:|%3A)[/\\]  # pathlib leaves one slash, and may put a folder in front
+    | \w\w://
+    | \w:[^/\\]*@  # user:password@host
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
 
 
 def _boolean(text: str) -> bool:
@@ -47,6 +56,10 @@ def _boolean(text: str) -> bool:
 
 def _seconds(text: str) -> float | None:
     return None if text.lower() == "none" else float(text)
+
+
+def _freshness(text: str) -> str | float:
+    return text if _DURATION.fullmatch(text) else float(text)
 
 
 def _option(
@@ -82,7 +95,10 @@ class Options(Generic[R]):
         },
         repr=False,  # it may hold a password
     )
-    scheme: str = _cluster_option("`http` or `https`.", "http")
+    scheme: str | None = _cluster_option(
+        "`http` or `https`. None: `https` if an option of TLS is given, else `http`.",
+        None,
+    )
     host: str = _cluster_option(
         "The host of a node, or several as `host:port,host:port`.", "localhost"
     )
@@ -100,7 +116,7 @@ class Options(Generic[R]):
         "At the level none: the maximum time since the node last heard from the leader, "
         "in seconds or as `1.5s`.",
         None,
-        str,
+        _freshness,
     )
     freshness_strict: bool = _option(
         "With freshness: also limit the age of the node's data.", False, _boolean
@@ -233,6 +249,7 @@ class Options(Generic[R]):
     )
 
     def __post_init__(self) -> None:
+        self._check_address()
         check_timeout("timeout", self.timeout)
         check_timeout("lock_timeout", self.lock_timeout or None)  # 0 does not wait
         check_timeout("connect_timeout", self.connect_timeout)
@@ -254,8 +271,29 @@ class Options(Generic[R]):
             raise InterfaceError(
                 "local is for nodes: a server in this process needs no file of one"
             )
+
+    def _check_address(self) -> None:
+        # No message shows a part of an address: in a malformed one, a password can be anywhere.
+        if not isinstance(self.target, str | None):
+            raise InterfaceError("the target has to be a str: a URL, :memory: or file:PATH")
+        if self.scheme not in (None, "http", "https"):
+            raise InterfaceError("the scheme is not one of http, https")
         if self.embedded_path == "":
             raise InterfaceError("file: needs the path of a file, as in file:app.db")
+        if _URL_IN_PATH.search(self.embedded_path or ""):
+            raise InterfaceError(
+                "the path of the database looks like a URL, so no file is opened. For a cluster, give "
+                "http://host:4001 as a str: pathlib and os.path turn a URL into a path"
+            )
+        if self.scheme == "http" and self._tls_options and not self.is_embedded:
+            raise InterfaceError(
+                f"{self._tls_options[0]} is for TLS, but http sends everything in clear text: write https"
+            )
+        self.nodes()
+
+    @property
+    def _tls_options(self) -> list[str]:
+        return [name for name in TLS_OPTIONS if getattr(self, name)]
 
     @property
     def embedded_path(self) -> str | None:
@@ -274,13 +312,14 @@ class Options(Generic[R]):
         """The nodes that the user named, in their order."""
         if self.is_embedded:
             return [EMBEDDED]
-        named = (_node(self.scheme, part.strip(), self.port) for part in self.host.split(","))
+        scheme = "https" if self.is_secure else "http"
+        named = (_node(scheme, part.strip(), self.port) for part in self.host.split(","))
         return list(dict.fromkeys(named))
 
     @property
     def is_secure(self) -> bool:
         """Whether the user's nodes are spoken to by TLS only."""
-        return self.scheme == "https"
+        return self.scheme == "https" or bool(self._tls_options)
 
     def shared_by(self) -> tuple[Any, ...] | None:
         """What connections must have in common to share sockets and caches; None where nothing is shared."""
@@ -301,8 +340,10 @@ def _hashable(value: Any) -> Any:
 def resolve(options: Options) -> Options:
     """The options with those of the URL in them; InterfaceError where the URL is none, or says otherwise."""
     target = options.target
-    if target is None or options.is_embedded:
+    if options.is_embedded:
         return options
+    if target is None:
+        return dataclasses.replace(options, scheme="https" if options.is_secure else "http")
     found = _from_url(target)
     for f in dataclasses.fields(options):
         given = getattr(options, f.name)
@@ -323,17 +364,20 @@ def _from_url(url: str) -> Mapping[str, Any]:
         )
     credentials, _, place = rest.partition("?")[0].rpartition("@")
     query = rest.partition("?")[2]
-    if not credentials and "@" in query:
+    if "@" in query:
         raise InterfaceError(
             "an @ or ? in the URL's user, password or options has to be percent-encoded"
         )
     hosts = place.rstrip("/")
     if not hosts or "/" in hosts:
         raise InterfaceError("the URL has a path, or no host: write http://host:4001/?option=value")
+    Options(host=hosts)  # if the host was forgotten, the query is the rest of a password
     found: dict[str, Any] = {"scheme": scheme, "host": hosts}
     if credentials:
-        user, _, password = credentials.partition(":")
-        found.update(user=unquote(user), password=unquote(password))
+        user, colon, password = credentials.partition(":")
+        found["user"] = unquote(user)
+        if colon:
+            found["password"] = unquote(password)
     for key, text in parse_qsl(query, keep_blank_values=True):
         found[key] = option_from_text(key, text)
     return found
@@ -353,28 +397,23 @@ def option_from_text(key: str, text: str) -> Any:
         f.name: f.metadata["parse"] for f in dataclasses.fields(Options) if f.metadata["parse"]
     }
     if key not in known:
+        # What does not look like an option may be the rest of a password.
+        shown = repr(key) if key.isidentifier() and text and "@" not in text else "a word after ?"
         raise InterfaceError(
-            f"{key!r} is not an option of a URL. The options are {', '.join(sorted(known))}"
+            f"{shown} is not an option of a URL. The options are {', '.join(sorted(known))}"
         )
-    try:
+    with suppress(ValueError):  # its message quotes the text
         return known[key](text)
-    except ValueError as error:
-        raise InterfaceError(f"the option {key}={text} of the URL: {error}") from error
+    doc = Options.__dataclass_fields__[key].metadata["doc"]
+    raise InterfaceError(f"the option {key} of the URL has a value that is not valid. {doc}")
 
 
 def _node(scheme: str, address: str, port: int) -> Node:
     try:
-        parts = urlsplit(
-            f"//{address}" if address.count(":") < 2 or "[" in address else f"//[{address}]"
-        )
-        host, named = parts.hostname, parts.port
+        host, named = split_address(address)
     except ValueError as error:
-        raise InterfaceError(f"a host or port is not valid: {error}") from None
-    if scheme not in ("http", "https"):
-        raise InterfaceError(f"the scheme {scheme!r} is not one of http, https")
-    if not host or not re.fullmatch(r"[^\s/?#@\\]+", address):
-        raise InterfaceError("a host has to be written as host, host:port or [address]:port")
-    if not isinstance(port, int) or not 0 < (named if named is not None else port) < 65536:
+        raise InterfaceError(str(error)) from None
+    if not isinstance(port, int) or not 0 < (named or port) < 65536:
         raise InterfaceError("a port is a number from 1 to 65535")
     return Node(scheme, host, named or port)
 

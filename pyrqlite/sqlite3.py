@@ -306,7 +306,7 @@ def _without_nan(parameters: Any) -> Any:
 def _target(database: str | bytes | os.PathLike[str], uri: bool) -> tuple[str, bool]:
     """Return what `pyrqlite.connect` calls this database, and whether it is only to be read."""
     name = os.fsdecode(database) or ":memory:"
-    if name.startswith(("http://", "https://", ":memory:")):
+    if name.lower().startswith(("http://", "https://")) or name.startswith(":memory:"):
         return name, False
     if not (uri and name.startswith("file:")):
         return f"file:{name.removeprefix('file:')}", False

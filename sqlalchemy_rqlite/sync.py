@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from types import ModuleType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pyrqlite
+from pyrqlite.options import TLS_OPTIONS, Options, resolve
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
 from sqlalchemy_rqlite.older_dialect import refuse_older_dialect
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
-    from sqlalchemy.engine.interfaces import ConnectArgsType, Dialect
+    from sqlalchemy.engine.interfaces import DBAPIConnection, Dialect
 
 refuse_older_dialect()  # its __init__.py may have replaced ours, which checks this too
 
@@ -55,13 +56,13 @@ class RqliteDialect_sqlite3(Sqlite3Levels, RqliteDialect_pyrqlite):
 
         return sqlite3
 
-    def create_connect_args(self, url: URL) -> ConnectArgsType:
-        """Return the arguments of `pyrqlite.sqlite3.connect`."""
-        targets, options = super().create_connect_args(url)
-        if not targets:
-            scheme, host = options.pop("scheme", "http"), options.pop("host", "localhost")
-            targets = [f"{scheme}://{host}"]
-        return targets, options
+    def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
+        """Open a connection. `pyrqlite.sqlite3.connect` takes the nodes as a URL."""
+        if not arguments:
+            names = ("scheme", "host", *TLS_OPTIONS)
+            address = resolve(Options(**{name: options[name] for name in names if name in options}))
+            arguments = (f"{address.scheme}://{address.host}",)
+        return super().connect(*arguments, **options)
 
 
 dialect = RqliteDialect_pyrqlite

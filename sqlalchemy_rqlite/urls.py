@@ -22,12 +22,14 @@ def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
 
     Raises ArgumentError if the driver cannot do what the URL says.
     """
+    if url.host and "@" in f"{url.host}{url.database}{list(url.query)}":
+        raise exc.ArgumentError("an @ in the URL's password has to be written as %40")
     options = dict(_from_query(url))
     hosts = [*([url.host] if url.host else []), *options.pop("host", [])]
     if url.database:
         if hosts or url.port or url.username:
             raise exc.ArgumentError(
-                f"an rqlite server has one database, without a name: leave out /{url.database}. For a server in "
+                "an rqlite server has one database, without a name: leave out the path. For a server in "
                 "this process leave out the host: rqlite:///app.db or rqlite:///:memory:"
             )
         return _in_process(url.database), options

@@ -144,6 +144,6 @@ def _headers(options: Options) -> dict[str, str]:
             raise InterfaceError(
                 "a user name with a colon cannot be sent by HTTP basic authentication: choose another name"
             )
-        pair = f"{options.user}:{options.password or ''}".encode()
+        pair = f"{options.user}:{options.password or ''}".encode(errors="surrogateescape")
         headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
     return headers

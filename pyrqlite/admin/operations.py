@@ -191,7 +191,7 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
     try:
         node = session.cluster.node_at(advertised) if advertised else node_from_url(str(at))
     except ValueError as error:
-        raise InterfaceError(f"{at!r} names no node: {error}; write http://host:4001") from None
+        raise InterfaceError(f"`node` names no node: {error}; write http://host:4001") from None
     if node is None:
         raise InterfaceError(
             f"`translate_address` leaves out {at!r}: let it return an address, or choose another node"

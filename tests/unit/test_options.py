@@ -143,7 +143,7 @@ class TestCredentials:
         ("url", "expected"),
         [
             ("http://h", (None, None)),
-            ("http://bob@h", ("bob", "")),
+            ("http://bob@h", ("bob", None)),
             ("http://bob:@h", ("bob", "")),
             ("http://bob:pw@h", ("bob", "pw")),
             ("http://bob:p:w@h", ("bob", "p:w")),
@@ -214,6 +214,8 @@ URL_OPTIONS = [
     ("level", "none", "none"),
     ("level", "STRONG", "STRONG"),
     ("freshness", "1.5s", "1.5s"),
+    ("freshness", "5", 5.0),
+    ("freshness", "0.25", 0.25),
     ("freshness_strict", "true", True),
     ("local", "/var/lib/rqlite/db.sqlite", "/var/lib/rqlite/db.sqlite"),
     ("timeout", "1.5", 1.5),
@@ -245,7 +247,7 @@ class TestUrlOptions:
     @pytest.mark.parametrize(("name", "text", "value"), URL_OPTIONS)
     def test_each(self, name: str, text: str, value: object) -> None:
         extra = "&freshness=1s" if name == "freshness_strict" else ""
-        found = getattr(options(f"http://h/?{name}={text}{extra}"), name)
+        found = getattr(options(f"https://h/?{name}={text}{extra}"), name)
         assert (found, type(found)) == (value, type(value))
 
     def test_all_that_can_stand_in_a_url_are_tested(self) -> None:
@@ -277,6 +279,8 @@ class TestUrlOptions:
             "level=fastest",
             "freshness=soon",
             "freshness=-1s",
+            "freshness=0",
+            "freshness=nan",
             "freshness_strict=1",
             "max_redirects=many",
             "max_request_bytes=0",
