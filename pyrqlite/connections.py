@@ -48,7 +48,7 @@ class Connection(connection.Connection):
         if user is not None and password is not None:
             options.update(user=user, password=password)
         seconds = None if self.timeout is None else float(self.timeout)
-        port_of_scheme = 443 if scheme == "https" else 80
+        port_of_scheme = 443 if scheme == "https" or ssl_context else 80
         super().__init__(
             Options(
                 host=host,

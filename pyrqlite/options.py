@@ -217,7 +217,9 @@ class Options(Generic[R]):
         "Your own requests.Session, which then sends all requests.", None
     )
     discovery: bool = _cluster_option(
-        "Ask the cluster for its nodes, and use those that can be reached.", True, _boolean
+        "Ask the cluster for its nodes, and use those that can be reached. False: use only the named nodes.",
+        True,
+        _boolean,
     )
     translate_address: Callable[[str], str | None] | None = _cluster_option(
         "A function that maps the address that a node advertises to the address to use, "

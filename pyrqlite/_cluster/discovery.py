@@ -1,7 +1,7 @@
 """Who leads, and which nodes there are: several nodes are asked at once, each with a short deadline.
 
 Every node answers `/status` at once, even if the others are down. `/nodes` is asked of a leader that has just
-answered. Nodes that may not say anything about themselves, for want of a permission, tell the leader by redirects.
+answered. If nodes may not tell their status, for want of a permission, they tell the leader by redirects.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, listed_nodes
@@ -40,7 +41,10 @@ MOST_KNOWN = 64
 _PAUSE = 0.01
 # How long an old leader may be at a write.
 _OLD_LEADER_SECONDS = 4.0
+# How far a node's last write may be behind that of another node, and how long a node gets to catch up.
+_LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
 _STATUS = Request("GET", "/status?key=store", None, RequestKind.ADMIN, SECONDS)
+_ANONYMOUS_STATUS = _STATUS._replace(is_anonymous=True)
 _NODES = Request("GET", "/nodes?ver=2&nonvoters&timeout=500ms", None, RequestKind.ADMIN, SECONDS)
 # What reading an answer raises if it is not rqlite's.
 _NOT_RQLITE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
@@ -94,8 +98,9 @@ class SingleFlight(Generic[T]):
 class NodeStatus(NamedTuple):
     """What a node says of itself.
 
-    `contact_at` is when it last heard from a leader, by this machine's clock. `members` are the ids of the nodes
-    that it counts to its cluster.
+    `contact_at` is when it last heard from a leader, by this machine's clock. `members` are the Raft addresses
+    of the nodes that it counts to its cluster, by their ids. `applied` is the index of its last write, `written_at`
+    the leader's time of that write: 0 if there was none, None if the node has forgotten it in a restart.
     """
 
     node: Node
@@ -103,13 +108,28 @@ class NodeStatus(NamedTuple):
     is_leader: bool
     term: int
     contact_at: float
-    members: frozenset[str]
+    members: Mapping[str, str | None]
+    applied: int
+    written_at: float | None
+
+    def is_same_cluster(self, other: NodeStatus) -> bool:
+        """Return whether both nodes have the same members, term and last write.
+
+        rqlite has no id of a cluster, and two clusters from one template have the same members.
+        """
+        if (self.members, self.term) != (other.members, other.term):
+            return False
+        if self.written_at is None or other.written_at is None:
+            return bool(self.applied and other.applied)
+        lag = 0 if self.applied == other.applied else _LAG_SECONDS
+        return abs(self.written_at - other.written_at) <= lag
 
 
 class Probe:
     """The answers of several nodes that were asked for their status.
 
-    `statuses` has those that told it, `alive` all that answered; `failed` says why others did not.
+    `statuses` has those that told it, `denied` those that want a permission, `alive` all that answered; `failed`
+    says why others did not.
     """
 
     def __init__(
@@ -119,6 +139,7 @@ class Probe:
         self._missing = set(awaited)
         self._lost_at = lost_at
         self.statuses: dict[Node, NodeStatus] = {}
+        self.denied: set[Node] = set()
         self.alive: set[Node] = set()
         self.failed: dict[Node, str] = {}
 
@@ -139,6 +160,13 @@ class Probe:
         return (
             complete and not self.followers
         )  # a leader that they have heard from is still missing
+
+    def peers_of(self, node: Node) -> dict[Node, NodeStatus]:
+        """Return the statuses of the nodes that are in one cluster with this one."""
+        own = self.statuses.get(node)
+        return {
+            each.node: each for each in self.statuses.values() if own and own.is_same_cluster(each)
+        }
 
     @property
     def followers(self) -> list[Node]:
@@ -180,7 +208,9 @@ class Probe:
             self.failed[node] = str(outcome)
             return
         self.alive.add(node)
-        if outcome.status == 200:
+        if outcome.status in (401, 403):
+            self.denied.add(node)
+        elif outcome.status == 200:
             with suppress(*_NOT_RQLITE):
                 # The node may have read its clock as early as the question was sent.
                 self.statuses[node] = _status(node, outcome.body, time.monotonic() - seconds)
@@ -194,14 +224,22 @@ def _status(node: Node, body: bytes, asked_at: float) -> NodeStatus:
     store = json.loads(body)
     raft = store["raft"]
     is_leader = raft["state"] == "Leader"
+    applied = int(store.get("fsm_index", 0))
     return NodeStatus(
         node,
         str(store["node_id"]),
         is_leader,
         int(raft["term"]),
         asked_at - _seconds(raft.get("last_contact", "0" if is_leader else "never")),
-        frozenset(str(each["id"]) for each in store["nodes"]),
+        {str(each["id"]): each.get("addr") for each in store["nodes"]},
+        applied,
+        _timestamp(store.get("leader_appended_at_time")) if applied else 0.0,
     )
+
+
+def _timestamp(text: str | None) -> float | None:
+    """Return the Unix time of a time as Go writes it; None for its zero time."""
+    return None if not text or text.startswith("0001") else datetime.fromisoformat(text).timestamp()
 
 
 def _seconds(duration: object) -> float:
@@ -255,17 +293,45 @@ def _probe_known(cluster: Cluster, *, complete: bool) -> Flow[Probe]:
     return probe
 
 
-def _probe(cluster: Cluster, asked: Sequence[Node], *, complete: bool) -> Flow[Probe]:
+def identify(
+    cluster: Cluster, witness: Node, unknown: Sequence[Node], *, may_log_in: bool
+) -> Flow[Probe]:
+    """Ask who is at advertised addresses. The probe keeps the statuses of those in the cluster of `witness`.
+
+    Behind NAT or a tunnel such an address may lead to another cluster, so it is asked without credentials. If it
+    does not tell its status then, and `may_log_in`, it is asked with them.
+    """
+    asked, anonymous = [witness, *unknown], set(unknown)
+    probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
+    if may_log_in and witness in probe.statuses and anonymous & probe.denied:
+        anonymous -= probe.denied
+        probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
+    if witness in probe.statuses and probe.peers_of(witness) != probe.statuses:
+        # A write or a new member may not have reached all nodes yet.
+        with suppress(DeadlineExceeded):
+            yield Sleep(_CATCH_UP_SECONDS)
+            probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
+    probe.statuses = probe.peers_of(witness)
+    return probe
+
+
+def _probe(
+    cluster: Cluster, asked: Sequence[Node], *, complete: bool, anonymous: Collection[Node] = ()
+) -> Flow[Probe]:
     """Ask these nodes for their status, and note which of them answer, and how fast.
 
     Unless the answers have to be `complete`, those that tell who leads are enough.
     """
     nodes = cluster.nodes
-    awaited = [node for node in asked if not nodes.has_timed_out(node)] or asked
+    awaited = [
+        node for node in asked if node in anonymous or not nodes.has_timed_out(node)
+    ] or asked
     probe = Probe(asked, awaited, nodes.lost_at or 0.0)
     enough = probe.is_complete if complete else probe.has_leader
     results: list[SendResult] = yield SendAll(
-        [Send(node, _STATUS) for node in asked], SECONDS, enough
+        [Send(node, _ANONYMOUS_STATUS if node in anonymous else _STATUS) for node in asked],
+        SECONDS,
+        enough,
     )
     for node, outcome, seconds in results:
         if isinstance(outcome, Response):
@@ -308,7 +374,7 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
     statuses = dict(probe.statuses)
     new = [node for node in found if node not in statuses][:MOST_ASKED]
     if new:
-        statuses.update((yield from _probe(cluster, new, complete=True)).statuses)
+        statuses.update((yield from identify(cluster, leader, new, may_log_in=True)).statuses)
     # Behind NAT an advertised address may be that of another machine.
     members = {
         node: member
@@ -320,7 +386,7 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
         for identity, node in seeds.items()
         if identity in listed
     )
-    counted = probe.statuses[leader].members | set(listed)
+    counted = {*probe.statuses[leader].members, *listed}
     down = counted - {member.id for member in members.values()}
     members.update((node, member) for node, member in nodes.members.items() if member.id in down)
     nodes.set_members(

@@ -38,11 +38,12 @@ class Backoff(NamedTuple):
 class Proxy(NamedTuple):
     """A node that passes requests on to the `leader`, which cannot be reached from here.
 
-    The driver tries to reach the leader itself again at `until`.
+    The driver tries to reach the leader itself again at `until`. `leader` is None if its address is not known to be
+    one of this cluster.
     """
 
     node: Node
-    leader: Node
+    leader: Node | None
     until: float
     seconds: float
 
@@ -99,6 +100,10 @@ class NodePool:
         leaders = [self.leader, self.proxy and self.proxy.leader]
         nodes = (*leaders, *self._ordered(), *self._removed)
         return list(dict.fromkeys(node for node in nodes if node))
+
+    def is_trusted(self, node: Node) -> bool:
+        """Return whether the user has named the node, or it has shown that it belongs to the cluster."""
+        return node in self.seeds or node in self.members or node == self.leader
 
     def is_in_backoff(self, node: Node) -> bool:
         """Return whether the node failed lately."""
@@ -178,7 +183,7 @@ class NodePool:
                 self._latency.pop(gone, None)
             self._candidates = {}
 
-    def set_proxy(self, node: Node, leader: Node) -> None:
+    def set_proxy(self, node: Node, leader: Node | None) -> None:
         """Remember that `node` reaches the leader, which cannot be reached from here."""
         with self._lock:
             before = self.proxy

@@ -7,7 +7,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pyrqlite._cluster.discovery import Probe, find_leader, is_worth_waiting, update_nodes
+from pyrqlite._cluster.discovery import Probe, find_leader, identify, is_worth_waiting, update_nodes
 from pyrqlite._cluster.retry_decision import (
     Action,
     FailedAttempt,
@@ -96,7 +96,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
             failed = found
         if failover is None:
             failover = _Failover(cluster, request)
-        node = failover.next_node(node, failed) or (yield from failover.next_round())
+        node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
 
 
 def _without_redirect(request: Request) -> Request:
@@ -140,11 +140,13 @@ class _Failover:
                     self._nodes.end_proxy()
                     return probe.leader
                 self._nodes.set_proxy(proxy.node, proxy.leader)
+                if proxy.leader is None:
+                    return proxy.node  # its redirect says which address to ask now
             self.proxy = proxy.node
             return proxy.node
         return (yield from self.next_round())
 
-    def next_node(self, node: Node, failed: FailedAttempt) -> Node | None:
+    def next_node(self, node: Node, failed: FailedAttempt) -> Flow[Node | None]:
         """Return the node to ask after `node` has failed, or None if this round is over.
 
         Raises the error if the request must not be sent again.
@@ -174,7 +176,7 @@ class _Failover:
             if self.proxy is not None:
                 self._nodes.end_proxy(is_leader_lost=True)
         if action is Action.FOLLOW:
-            return self._follow(node, origin)
+            return (yield from self._follow(node, origin))
         if action not in (Action.WAIT, Action.ELSEWHERE):
             raise self._with_attempts(_final_error(self._request, origin, cause, action))
         self._response = origin
@@ -256,7 +258,7 @@ class _Failover:
         self._policy.failed(error)
         yield from self._policy.next()
 
-    def _follow(self, node: Node, response: Response) -> Node | None:
+    def _follow(self, node: Node, response: Response) -> Flow[Node | None]:
         """Return the node that a redirect names; None if it is better to wait."""
         self._redirects += 1
         self._may_wait = True  # the leader may have failed just now
@@ -289,14 +291,48 @@ class _Failover:
         if leader in self._tried or self._redirects % _MOST_REDIRECTS == 0:
             self._nodes.unset_leader(leader)
             return None  # the nodes only point to one another
+        is_trusted = self._nodes.is_trusted(leader)
         if not self._nodes.is_in_backoff(leader):
+            if not is_trusted:
+                return (yield from self._follow_unknown(node, leader))
+            self._nodes.end_proxy()
             self._nodes.set_leader(leader)
             return leader
-        is_alive = self._probe is not None and node in self._probe.followers
-        if is_alive or self._nodes.seconds_failing(leader) > _ELECTION_SECONDS:
-            self._nodes.set_proxy(node, leader)
+        if self._hears_leader(node) or self._nodes.seconds_failing(leader) > _ELECTION_SECONDS:
+            self._nodes.set_proxy(node, leader if is_trusted else None)
             return self._forward_by(node)
         return None
+
+    def _follow_unknown(self, node: Node, leader: Node) -> Flow[Node | None]:
+        """Return `leader` if it shows that it is in the cluster of `node`. If not, `node` forwards the request."""
+        cluster, nodes = self._cluster, self._nodes
+        nodes.unset_leader(node)
+        if cluster.discovery:
+            probe = yield from identify(
+                cluster, node, [leader], may_log_in=cluster.has_own_addresses
+            )
+            if leader in probe.statuses:
+                nodes.end_proxy()
+                nodes.set_leader(leader)
+                return leader
+            if leader not in probe.alive and nodes.proxy is None and not self._hears_leader(node):
+                # It may have failed just now. Then the outcome of a forwarded write would be unknown.
+                self._attempts.append(attempt_at(leader, probe.failed.get(leader, "no answer")))
+                if nodes.seconds_failing(leader) <= _ELECTION_SECONDS:
+                    nodes.end_proxy(is_leader_lost=True)
+                    return None
+        if self._probe is None and self._has_to_search():
+            return None  # the user may have named the leader by another address
+        logger.info(
+            "%s is not known to be a node of this cluster: %s forwards the requests", leader, node
+        )
+        if nodes.proxy is None:  # each call would double the time until the next try
+            nodes.set_proxy(node, None)
+        return self._forward_by(node)
+
+    def _hears_leader(self, node: Node) -> bool:
+        """Return whether `node` has heard from the leader since this driver lost it."""
+        return self._probe is not None and node in self._probe.followers
 
     def _forward_by(self, node: Node) -> Node:
         self.proxy = node

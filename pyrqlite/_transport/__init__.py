@@ -7,6 +7,7 @@ import struct
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TYPE_CHECKING, Protocol
 
 from pyrqlite._transport.io import Request, Response
@@ -52,6 +53,16 @@ class TransportOptions:
         for name, value in self.headers.items():
             if "\r" in value or "\n" in value:
                 raise InterfaceError(f"the header {name} has a line break in its value: remove it")
+
+    def header_lines(self, request: Request) -> str:
+        """Return the headers for this request as HTTP writes them."""
+        return self._lines[request.is_anonymous]
+
+    @cached_property
+    def _lines(self) -> tuple[str, str]:
+        """The headers with the credentials, and without them."""
+        lines = {name: f"{name}: {value}\r\n" for name, value in self.headers.items()}
+        return "".join(lines.values()), "".join({**lines, "Authorization": ""}.values())
 
     def connect_seconds(self, request: Request) -> float | None:
         """Return how long to wait for a connection for this request."""

@@ -47,7 +47,6 @@ class AsyncioTransport:
 
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
-        self._headers = "".join(f"{name}: {value}\r\n" for name, value in options.headers.items())
         self._idle: dict[Node, list[_LoopConnection]] = {}
         self._limits = defaultdict[Node, ConnectionLimit](lambda: ConnectionLimit(MAX_CONNECTIONS))
         self._connections: set[_LoopConnection] = set()
@@ -73,7 +72,7 @@ class AsyncioTransport:
         body = request.body or b""
         head = (
             f"{request.method} {request.target} HTTP/1.1\r\nHost: {node.netloc}\r\n"
-            f"Content-Length: {len(body)}\r\n{self._headers}\r\n"
+            f"Content-Length: {len(body)}\r\n{self._options.header_lines(request)}\r\n"
         )
         try:
             answer = await connection.send(

@@ -78,7 +78,7 @@ class Request(NamedTuple):
     `timeout`: for how many seconds the node may send nothing; None waits for ever. `upload` replaces the body,
     `download` takes that of the response. `until`: the deadline of the call, by time.monotonic(). `watch` is set by
     runners: while the node does not answer, a transport calls it from time to time (event loops await it), and
-    raises NodeUnresponsive if it returns False.
+    raises NodeUnresponsive if it returns False. `is_anonymous`: it is sent without the credentials.
     """
 
     method: str
@@ -89,6 +89,7 @@ class Request(NamedTuple):
     upload: Upload | None = None
     download: Download | None = None
     until: float | None = None
+    is_anonymous: bool = False
     watch: Watch | None = None
 
 

@@ -43,6 +43,7 @@ class RequestsTransport:
                 if options.client_key
                 else options.client_cert
             )
+        auth = _keep if "Authorization" in options.headers else None
         try:
             response = self._session.request(
                 request.method,
@@ -51,7 +52,7 @@ class RequestsTransport:
                 headers=dict(options.headers),
                 timeout=(connect_seconds, request.timeout),
                 allow_redirects=False,
-                auth=_keep if "Authorization" in options.headers else None,
+                auth=_anonymous if request.is_anonymous else auth,
                 stream=True,
                 **tls,  # type: ignore[arg-type]
             )
@@ -120,6 +121,12 @@ def _never_left(error: requests.RequestException) -> bool:
     cause = error.args[0] if error.args else None
     cause = getattr(cause, "reason", cause)
     return isinstance(cause, (NewConnectionError, NameResolutionError, ConnectTimeoutError))
+
+
+def _anonymous(request: requests.PreparedRequest) -> requests.PreparedRequest:
+    """Remove all headers: any of those of the user's session may hold a secret."""
+    request.headers.clear()
+    return request
 
 
 def _keep(request: requests.PreparedRequest) -> requests.PreparedRequest:

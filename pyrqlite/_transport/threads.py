@@ -43,14 +43,14 @@ _refused_early = contextlib.suppress(BrokenPipeError, ConnectionResetError)
 class _Connection:
     """A connection to a node, and the headers that all its requests share."""
 
-    def __init__(self, connection: HTTPConnection, node: Node, headers: str) -> None:
+    def __init__(self, connection: HTTPConnection, node: Node, options: TransportOptions) -> None:
         self._connection = connection
         self.sock: socket.socket = connection.sock
         self.close = connection.close
         self._parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
         self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
-        self._headers = f"\r\n{headers}\r\n"
+        self._header_lines = options.header_lines
         self._poll = select.poll() if hasattr(select, "poll") else None
         if self._poll is not None:
             self._poll.register(self.sock, select.POLLIN)
@@ -85,7 +85,7 @@ class _Connection:
 
     def _write(self, request: Request, pause: float | None) -> None:
         body = request.body or b""
-        head = f"{request.method} {request.target}{self._host}{len(body)}{self._headers}"
+        head = f"{request.method} {request.target}{self._host}{len(body)}\r\n{self._header_lines(request)}\r\n"
         data = head.encode("latin-1") + body
         # If a node refuses a request, it answers before it has read all of it. Then the response counts.
         with _refused_early:
@@ -123,7 +123,6 @@ class Urllib3Transport:
         self._idle: dict[Node, list[_Connection]] = {}
         self._closed = False
         with_lock(self, lambda transport: _inherited.extend(transport._take_all()))
-        self._headers = "".join(f"{name}: {value}\r\n" for name, value in options.headers.items())
 
     def send(self, node: Node, request: Request) -> Response:
         if request.upload is not None or request.download is not None:
@@ -166,7 +165,7 @@ class Urllib3Transport:
         return [connection for connections in idle.values() for connection in connections]
 
     def _connect(self, node: Node, request: Request) -> _Connection:
-        return _Connection(open_connection(self._options, node, request), node, self._headers)
+        return _Connection(open_connection(self._options, node, request), node, self._options)
 
     def close(self) -> None:
         self._closed = True

@@ -91,7 +91,7 @@ def test_in_process() -> None:
     [
         ("rqlite://db/app", "one database"),
         ("rqlite://db/?levle=none", "levle"),
-        ("rqlite://db/?timeout=soon", "timeout=soon"),
+        ("rqlite://db/?timeout=soon", "option timeout .* not valid"),
         ("rqlite://db/?timeout=1&timeout=2", "twice"),
         ("rqlite://db/?password=x", "password"),
     ],

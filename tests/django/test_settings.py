@@ -66,7 +66,7 @@ class TestParameters:
         ("given", "words"),
         [
             ({"NAME": "shop", "HOST": "h"}, "without a name"),
-            ({"HOST": "h", "PORT": "x"}, "PORT 'x'"),
+            ({"HOST": "h", "PORT": "x"}, "PORT is not a number"),
             ({"OPTIONS": {"pool": True}}, "no option pool"),
             ({"OPTIONS": {"levle": "none"}}, "'levle' is not an option.*level"),
             ({"OPTIONS": {"host": "h"}}, "set HOST beside OPTIONS"),

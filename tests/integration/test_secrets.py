@@ -65,6 +65,11 @@ def django(**given: Any) -> object:
     return pyrqlite.connect(**connection_parameters(settings(**given)))
 
 
+async def select(target: str | None = None, **options: Any) -> None:
+    async with pyrqlite.aio.connect(target, **options) as connection:
+        await connection.execute("SELECT 1")
+
+
 def status_of(node: str) -> None:
     with closing(pyrqlite.connect("http://127.0.0.1:1")) as connection:
         connection.admin.status(node=node)
@@ -104,7 +109,7 @@ CONNECTS: dict[str, Callable[[str], object]] = {
     "connect": pyrqlite.connect,
     "host": lambda text: pyrqlite.connect(host=text),
     "scheme": lambda text: pyrqlite.connect(scheme=text),
-    "aio": pyrqlite.aio.connect,
+    "aio": lambda text: asyncio.run(select(text)),
     "dbapi2": dbapi2.connect,
     "sqlite3": sqlite3.connect,
     "verify": verify,
@@ -178,12 +183,8 @@ def test_options_of_tls_mean_tls(
     }
     option: dict[str, Any] = {name: values[name]}
 
-    async def select() -> None:
-        async with pyrqlite.aio.connect(host=host, **option) as connection:
-            await connection.execute("SELECT 1")
-
     with pytest.raises(pyrqlite.OperationalError):
-        asyncio.run(select())
+        asyncio.run(select(host=host, **option))
     connects: list[Callable[..., Any]] = [pyrqlite.connect, dbapi2.connect]
     for connect in connects:
         with (
@@ -195,7 +196,7 @@ def test_options_of_tls_mean_tls(
             connect(f"http://{host}", **option)
         with pytest.raises(InterfaceError, match=f"{name} is for TLS"):
             connect(scheme="http", host=host, **option)
-    for dialect in ("rqlite", "rqlite+sqlite3"):
+    for dialect in ("rqlite", "sqlite+rqlite"):
         with pytest.raises(sqlalchemy.exc.OperationalError):
             sqlalchemy.create_engine(f"{dialect}://app:pw@{host}", connect_args=option).connect()
     assert {each[:2] for each in received} == {TLS_HANDSHAKE}

@@ -152,10 +152,10 @@ class TestRedirects:
     ) -> None:
         other = liar(lambda path: (200, {}, OK))
         node = liar(redirecting(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
-        connection = connect(f"http://me:secret@{node.address}", **transport)
+        connection = connect(f"http://me:secret@{node.address},{other.address}", **transport)
         write(connection)
-        [(path, headers)] = other.asked
-        assert path == node.asked[0][0]
+        path, headers = other.asked[-1]
+        assert path == node.asked[-1][0]
         assert headers["authorization"] == node.asked[0][1]["authorization"]
         assert headers["host"] == other.address
 

@@ -107,16 +107,27 @@ class Sent:
 _MOVE = json.dumps([[check_and_note((), {}, 0, waits=False)[0]]])[:-2].encode()
 
 
+def _one_cluster(step: SendAll) -> list[SendResult]:
+    """If new addresses are asked who they are, all are of one cluster. Nothing comes of other questions."""
+    found: list[SendResult] = []
+    if any(send.request.is_anonymous for send in step.sends):
+        for node, *_ in step.sends:
+            store = {"node_id": node.host, "raft": {"state": "Follower", "term": 1}, "nodes": []}
+            found.append(SendResult(node, Response(200, {}, json.dumps(store).encode(), node), 0))
+            step.enough(found)
+    return found
+
+
 class Nodes:
     """Runs flows against replies, which are given in their order, and notes what was asked and slept.
 
-    `together` answers the requests that are sent at once; unless it is given nothing comes of them. `moves` counts
+    `together` answers the requests that are sent at once; by default `_one_cluster` does. `moves` counts
     the requests that only move the clock of the version table, which is answered without a reply.
     """
 
     def __init__(self, *replies: Answering, together: Looking | None = None) -> None:
         self._replies = list(replies)
-        self._together = together or (lambda step: [])
+        self._together = together or _one_cluster
         self.looks: list[SendAll] = []
         self.sent: list[Sent] = []
         self.slept: list[float] = []
@@ -171,10 +182,12 @@ def cluster(**given: Any) -> Cluster:
     options: dict[str, Any] = {
         "host": "a",
         "retry": attempts(2),
-        "discovery": False,
     }
     options.update(given)
-    return Cluster(resolve(Options(**options)))
+    made = Cluster(resolve(Options(**options)))
+    if "discovery" not in given:
+        made.next_update = float("inf")
+    return made
 
 
 def session(schema: Schema | None = None, **given: Any) -> Session:
@@ -182,11 +195,11 @@ def session(schema: Schema | None = None, **given: Any) -> Session:
     options: dict[str, Any] = {
         "host": "a",
         "retry": attempts(2),
-        "discovery": False,
     }
     options.update(given)
     made = pyrqlite.connect(autocommit=True, **options).session
     made.database.capabilities = Capabilities((10, 2, 7), (3, 53, 0), "UTF-8")
+    made.cluster.next_update = float("inf")
     made.database.schema_cache.put(schema)
     return made
 

@@ -163,7 +163,7 @@ class TestLookingAround:
         known = made("a,b")
         assert self.look(world, known) == ["a", "b", "c"]
         leader.nodes, leader.members = listed("a", "b", "d"), ("a", "b", "d")
-        world.told["d"] = Told()
+        world.told["d"] = Told(members=leader.members)
         assert self.look(world, known) == ["a", "b", "d"]
         leader.nodes, leader.members = listed("a", "d"), ("a", "d")
         assert self.look(world, known) == ["a", "d", "b"]  # to be looked at, not asked

@@ -100,8 +100,6 @@ class TestWrites:
     def test_leader_that_cannot_be_reached_is_reached_by_a_follower(self) -> None:
         known = made(host="b")
         world = World({"b": Told(contact="-")})
-        refused = NotSent("refused")
-        nodes = Nodes(redirect("http://x:4001/"), refused, together=world.together)
         b = known.nodes.seeds[0]
 
         def heard(step: SendAll) -> list[SendResult]:
@@ -110,14 +108,14 @@ class TestWrites:
             return world.together(step)
 
         nodes = Nodes(
-            redirect("http://x:4001/"), refused, redirect("http://x:4001/"), OK, OK, together=heard
+            redirect("http://x:4001/"), redirect("http://x:4001/"), OK, OK, together=heard
         )
         assert nodes.run(send_request(known, WRITE)).node == b
-        assert nodes.hosts == ["b", "x", "b", "b"]
+        assert nodes.hosts == ["b", "b", "b"]
         assert REDIRECT not in nodes.sent[-1].request.target
         # From now on at once, without a redirect.
         nodes.play(send_request(known, WRITE))
-        assert nodes.hosts[4:] == ["b"]
+        assert nodes.hosts[3:] == ["b"]
 
     def test_address_of_several_nodes(self) -> None:
         """A load balancer's, which all of them advertise: there is nowhere else to go."""
@@ -172,6 +170,42 @@ class TestWrites:
         assert known.nodes.proxy.seconds == first * 2
 
 
+class TestRedirectToNewAddress:
+    @pytest.mark.parametrize(
+        ("told", "host"),
+        [
+            (Told(applied=9, written="2026-01-01T10:00:01.123456789Z"), "b"),
+            (Told(written="0001-01-01T00:00:00Z"), "b"),
+            (Told(members=("b",)), "a"),
+            (Told(term=3), "a"),
+            (Told(applied=0), "a"),
+            (Told(written="2026-01-01T10:00:01Z"), "a"),
+            (Told(applied=9, written="2026-01-01T11:00:00Z"), "a"),
+            (Told(mute=True), "a"),
+        ],
+    )
+    def test_is_followed_only_in_one_cluster(self, told: Told, host: str) -> None:
+        known, world = made("a"), World({"a": Told(), "b": told})
+        _, nodes = play(world, send_request(known, WRITE), redirect("http://b:4001/"), OK)
+        assert nodes.hosts == ["a", host]
+        assert {node.host for node in known.nodes.known} == {"a", host}
+
+    def test_is_tried_again_later(self) -> None:
+        known, world = made("a"), World({"a": Told(), "b": Told(term=3)})
+        play(world, send_request(known, WRITE), redirect("http://b:4001/"), OK)
+        assert known.nodes.proxy is not None
+        known.nodes.proxy = known.nodes.proxy._replace(until=0)
+        world.told["b"] = Told(leads=True)
+        play(world, send_request(known, WRITE), redirect("http://b:4001/"), OK)
+        assert play(world, send_request(known, WRITE), OK)[1].hosts == ["b"]
+
+    def test_finds_a_leader_that_was_named_by_another_address(self) -> None:
+        known, world = made("a,b", discovery=False), World({"a": Told(), "b": Told(leads=True)})
+        known.nodes.set_leader(known.nodes.seeds[0])
+        _, nodes = play(world, send_request(known, WRITE), redirect("http://inside:4001/"), OK)
+        assert nodes.hosts == ["a", "b"]
+
+
 class TestFirstRequest:
     """Nobody knows yet who leads."""
 
@@ -209,18 +243,19 @@ class TestFirstRequest:
 
     def test_goes_to_a_follower_of_a_leader_that_cannot_be_reached(self) -> None:
         world = World({"a": Told(contact=0, seconds=0), "b": Told(contact=0, seconds=0)})
-        here, refused = redirect("http://x:4001/"), NotSent("refused")
-        _, nodes = play(world, send_request(made("a,b"), READ), here, refused, here, OK)
-        assert nodes.hosts == ["a", "x", "a", "a"]
+        here = redirect("http://x:4001/")
+        _, nodes = play(world, send_request(made("a,b"), READ), here, here, OK)
+        assert nodes.hosts == ["a", "a", "a"]
         assert REDIRECT not in nodes.sent[-1].request.target
         assert (
             len(nodes.looks) > 1
         )  # only what is heard behind the first is proof that the leader is alive
 
     def test_of_a_single_node_is_what_finds_the_leader(self) -> None:
-        _, nodes = play(World(), send_request(made("a"), WRITE), redirect("http://b:4001/"), OK)
+        world = World({"a": Told(), "b": Told(leads=True)})
+        _, nodes = play(world, send_request(made("a"), WRITE), redirect("http://b:4001/"), OK)
         assert nodes.hosts == ["a", "b"]
-        assert nodes.looks == []
+        assert world.asked == ["a /status", "b /status"]
 
     def test_at_the_level_none_is_answered_by_whom_it_reaches(self) -> None:
         _, nodes = play(World(), send_request(made(), LOCAL), OK)

@@ -44,6 +44,8 @@ class Told:
     mute: bool = False
     nodes: object = None
     seconds: float = 0.001
+    applied: int = 7
+    written: str = "2026-01-01T10:00:00Z"
 
 
 @dataclass
@@ -69,6 +71,8 @@ class World:
     def _store(self, host: str, told: Told) -> Mapping[str, object]:
         return {
             "node_id": told.id or host,
+            "fsm_index": told.applied,
+            "leader_appended_at_time": told.written,
             "raft": {
                 "state": "Leader" if told.leads else "Follower",
                 "term": told.term,
