@@ -18,6 +18,7 @@ from tests.rqlited import (
     RqlitedNode,
     running_cluster,
     running_node,
+    version_of,
 )
 from tests.servers import ClusterFactory, NodeFactory, RunningServer, Server, fresh
 from tests.worlds import ASYNCIO, SYNC, World, give_transports_back
@@ -49,15 +50,20 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what uses a real server, and skip it where there is none."""
-    missing = find_rqlited() is None
+    """Mark what uses a real server, and skip it where there is none, or only an older one than it needs."""
+    binary = find_rqlited()
     for item in items:
         fixtures = set(getattr(item, "fixturenames", ()))
         for marker, names in NEEDS.items():
             if fixtures & names:
                 item.add_marker(marker)
-        if missing and any(item.get_closest_marker(marker) for marker in NEEDS):
+        if not any(item.get_closest_marker(marker) for marker in NEEDS):
+            continue
+        since = item.get_closest_marker("since")
+        if binary is None:
             item.add_marker(pytest.mark.skip(reason=NOT_FOUND))
+        elif since is not None and version_of(binary) < since.args:
+            item.add_marker(pytest.mark.skip(reason=since.kwargs["reason"]))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -101,7 +101,12 @@ def write(
     insert = find_unkeyed_insert(statement, schema)
     if insert is not None:
         values = statement.placeholders.arrange(parameters)
-        if len(insert.numbers) > 1:
+        # A subquery finds the key of a single row, if the server allows one.
+        allows_subquery = (
+            statement.returning is None
+            or session.database.capabilities.has_returning_with_subqueries
+        )
+        if len(insert.numbers) > 1 or not allows_subquery:
             keyed = yield from give_keys(session, insert, [values])
             if keyed is not None:
                 with detect_taken_key(keyed):

@@ -114,6 +114,7 @@ class TestNodes:
         with pytest.raises(ProgrammingError, match=f"there are {admin.leader().id}"):
             admin.remove_node("nobody")
 
+    @pytest.mark.since(10, reason="older servers do not tell that there was nothing new")
     def test_snapshot(self, server: RunningServer, connect: Connect) -> None:
         connection = connect(server.url)
         connection.execute("CREATE TABLE t (a)")

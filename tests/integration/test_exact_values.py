@@ -61,12 +61,24 @@ def test_declared_types_change_nothing(connection: Connection, begin: str) -> No
         connection,
         ("CREATE TABLE t (id INTEGER PRIMARY KEY, d DATE, t DATETIME, b BOOLEAN, x)", ()),
         (begin, ()),
-        *[("INSERT INTO t(d, t, b, x) VALUES (?, ?, ?, ?) RETURNING *", [v] * 4) for v in VALUES],
-        *[("SELECT d, x FROM t WHERE id = ?", [key + 1]) for key in range(len(VALUES))],
+        *[
+            ("INSERT INTO t VALUES (?, ?, ?, ?, ?) RETURNING *", [key, *[value] * 4])
+            for key, value in enumerate(VALUES)
+        ],
+        *[("SELECT d, x FROM t WHERE id = ?", [key]) for key in range(len(VALUES))],
         ("SELECT * FROM t", ()),
         ("SELECT 1.0000000000000002", ()),
     )
     connection.commit()
+
+
+def test_returning_after_keys_were_reserved(connection: Connection) -> None:
+    connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
+    sql = "INSERT INTO t(a) VALUES (?) RETURNING *"
+    with connection.transaction():
+        rows = connection.execute(sql, [0.1]).fetchall()
+    rows += connection.execute(sql, [0.2]).fetchall()
+    assert connection.execute("SELECT * FROM t").fetchall() == rows
 
 
 def test_first_read(server: RunningServer, connect: Connect) -> None:
