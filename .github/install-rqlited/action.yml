@@ -1,11 +1,15 @@
 name: install rqlited
 description: Put a real rqlited where the tests look for it
+inputs:
+  version:
+    description: The tag of a release
+    default: v10.2.7
 runs:
   using: composite
   steps:
     - shell: bash
       env:
-        VERSION: v10.2.7
+        VERSION: ${{ inputs.version }}
       run: |
         name="rqlite-${VERSION}-linux-amd64"
         curl --fail --silent --show-error --location --retry 3 \

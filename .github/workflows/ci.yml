@@ -43,3 +43,25 @@ jobs:
         if: contains(fromJSON('["test", "test-slow"]'), matrix.environment)
       - run: python -m pip install --constraint constraints.txt tox-uv
       - run: python -m tox run -e ${{ matrix.environment }}
+
+  old-servers:
+    name: rqlite ${{ matrix.rqlite }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {rqlite: v8.31.3, tests: tests/integration/test_exact_values.py}
+          - {rqlite: v8.43.4, tests: tests/integration tests/dbapi20}
+          - {rqlite: v9.4.5, tests: tests/integration tests/dbapi20}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - uses: ./.github/install-rqlited
+        with:
+          version: ${{ matrix.rqlite }}
+      - run: python -m pip install --constraint constraints.txt tox-uv
+      - run: python -m tox run -e test-server -- ${{ matrix.tests }}

@@ -60,7 +60,11 @@ def _explain(session: Session, prepared: Prepared, text: str) -> Flow[str | None
     result = found.results[-1]
     if result.error is not None:
         return None
-    return "" if result.columns else "rqlite 10 understands more"
+    if result.columns:
+        return ""
+    if session.database.capabilities.has_returning_with_subqueries:
+        return "rqlite 9.4 understands more"
+    return "subqueries, and upserts that make a key, need rqlite 8.43 or later"
 
 
 def _send_to_parser(session: Session, text: str, options: CallOptions) -> Flow[str]:

@@ -69,7 +69,7 @@ def test_transactions(server: RunningServer) -> None:
         connection.close()
 
 
-@pytest.mark.since(10, reason="older servers do not cancel queries")
+@pytest.mark.since(9, 4, reason="older servers do not cancel queries")
 def test_cancel(server: RunningServer) -> None:
     connection = RqliteAdapter([server.url]).connect()
     endless = (
@@ -106,7 +106,7 @@ def test_catalog_with_a_broken_view_and_a_generated_column(server: RunningServer
         assert found == {"t": ["a", "b"], "v": []}
 
 
-@pytest.mark.since(10, reason="older servers do not cancel queries")
+@pytest.mark.since(9, 4, reason="older servers do not cancel queries")
 def test_cancel_after_the_catalog_was_read(
     monkeypatch: pytest.MonkeyPatch, server: RunningServer
 ) -> None:
