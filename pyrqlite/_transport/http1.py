@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass
+from typing import NoReturn
 
 import httptools
 
@@ -44,6 +45,7 @@ class ResponseParser:
     def __init__(self) -> None:
         self._parser = httptools.HttpResponseParser(self)
         self._response: ParsedResponse | None = None
+        self._rejection: InvalidResponse | None = None
         self._overhead = 0
         self._reset()
 
@@ -70,11 +72,12 @@ class ResponseParser:
         handled = sys.exception()
         try:
             self._parser.feed_data(data)
+        except httptools.HttpParserCallbackError as error:
+            # What a callback raised is the context of this error, unless the caller is in an `except` block: then
+            # it is lost. If the callback did not raise it itself, a signal has interrupted it.
+            raised = None if error.__context__ is handled else error.__context__
+            raise raised or self._rejection or KeyboardInterrupt() from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            # What is raised in a callback, even a KeyboardInterrupt, is the context of httptools' error. But if
-            # the caller is in an `except` block, Python replaces it by the error of that block.
-            if error.__context__ is not None and error.__context__ is not handled:
-                raise error.__context__ from None
             raise InvalidResponse(f"this is not HTTP ({error}): {data[:40]!r}") from None
 
     @property
@@ -95,11 +98,15 @@ class ResponseParser:
         self._reset()
         return response
 
+    def _reject(self, reason: str) -> NoReturn:
+        self._rejection = InvalidResponse(reason)
+        raise self._rejection
+
     # The methods that httptools calls.
 
     def on_message_begin(self) -> None:
         if self._response is not None:
-            raise InvalidResponse("these bytes belong to no request")
+            self._reject("these bytes belong to no request")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self._headers.setdefault(name.lower(), value)
@@ -107,10 +114,10 @@ class ResponseParser:
     def on_headers_complete(self) -> None:
         self._status = self._parser.get_status_code()
         if self._status < 100 or self._status == 101:
-            raise InvalidResponse(f"the status {self._status} was not expected")
+            self._reject(f"the status {self._status} was not expected")
         coding = self._headers.get(b"transfer-encoding")
         if coding is not None and coding.strip().lower() != b"chunked":
-            raise InvalidResponse(f"this transfer coding was not requested: {coding!r}")
+            self._reject(f"this transfer coding was not requested: {coding!r}")
 
     def on_body(self, body: bytes) -> None:
         self._body.append(body)

@@ -158,6 +158,18 @@ def test_errors_in_callbacks_keep_their_class(kind: type[BaseException]) -> None
         Failing().feed(CHUNKED + b"1\r\na")
 
 
+def test_ctrl_c_while_the_caller_handles_an_error() -> None:
+    class Interrupted(ResponseParser):
+        def on_body(self, body: bytes) -> None:
+            raise KeyboardInterrupt
+
+    try:
+        raise LookupError
+    except LookupError:
+        with pytest.raises(KeyboardInterrupt):
+            Interrupted().feed(CHUNKED + b"1\r\na")
+
+
 def test_an_error_that_the_caller_handles_is_not_raised_again() -> None:
     try:
         raise LookupError
