@@ -6,6 +6,7 @@ The driver reads values as they are stored, so this module does both steps.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, MutableMapping
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
@@ -28,6 +29,10 @@ Converter = Callable[[Any], Any]
 _TIMES = {"DATE", "DATETIME", "TIMESTAMP"}
 # Converters of these names need no detect_types, and get values. All others get bytes.
 _NATIVE = {"BOOL", "FLOAT", "INTEGER", "NULL", "NUMBER", "REAL", *_TIMES}
+# The texts that rqlited takes for times. Python takes more, such as the week `2024-W05`, and drops nanoseconds.
+_TIME = re.compile(
+    r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6}(\d*))?)?(?:Z|[+-]\d\d:\d\d)?)?"
+)
 
 
 class _Adapters(MutableMapping[tuple[type, type], types.Adapter]):
@@ -93,14 +98,17 @@ def column_converter(name: str, declared: str, detect_types: int) -> Converter |
 
 def _convert_time(value: Any, converter: Converter) -> Any:
     """Give a time to a converter as rqlited writes it: `2024-01-02T03:04:05.6Z`. Return other values unchanged."""
+    nanoseconds = ""
     try:
         if isinstance(value, int):
             milliseconds = value if abs(value) > 10**12 else value * 1000  # as rqlited guesses
             time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=milliseconds)
+        elif match := _TIME.fullmatch(value):
+            time, nanoseconds = datetime.fromisoformat(value), match[1] or ""
         else:
-            time = datetime.fromisoformat(value)
+            return value
     except (TypeError, ValueError, OverflowError):
         return value
     text = time.isoformat(timespec="microseconds")
-    local, zone = text[:26].rstrip("0").rstrip("."), text[26:]
+    local, zone = (text[:26] + nanoseconds).rstrip("0").rstrip("."), text[26:]
     return converter(local + (zone if time.utcoffset() else "Z"))

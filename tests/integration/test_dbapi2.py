@@ -230,3 +230,12 @@ def test_other_methods(connection: Any) -> None:
     assert cursor.rowcount == 2
     assert cursor.messages == connection.messages == []
     assert connection.cursor(dbapi2.Cursor).execute("SELECT 5").fetchone()[0] == 5
+
+
+@pytest.mark.parametrize("text", ["2024-01-02 03:04:05.123456789", "2024-W05", "2024-01-02/03"])
+def test_a_datetime_keeps_its_meaning(server: RunningServer, text: str) -> None:
+    connection = dbapi2.connect(**address(server))
+    connection.execute("CREATE TABLE events (at DATETIME)")
+    connection.execute("INSERT INTO events VALUES (?)", (text,))
+    assert connection.execute("SELECT at FROM events").fetchall() == [(text,)]
+    connection.close()
