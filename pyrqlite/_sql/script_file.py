@@ -43,6 +43,7 @@ class ScriptFile:
     that change no data and must not reach a server, such as `PRAGMA journal_mode = OFF`.
     """
 
+    has_transactions: bool = False
     is_one_transaction: bool = False
     tables: set[str] = field(default_factory=set)
     settings: set[str] = field(default_factory=set)
@@ -117,6 +118,7 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
             f"{name} begins a transaction and does not end it, perhaps because the file was cut. The transaction "
             "would stay open on every node, so nothing was sent."
         )
+    script.has_transactions = transactions > 0
     script.is_one_transaction = transactions == 1 and not is_outside
     return script
 

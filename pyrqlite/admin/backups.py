@@ -95,9 +95,10 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
     )
     request = Request("POST", _LOAD, None, RequestKind.WRITE, timeout, upload=upload)
     if source.script is not None:
-        if source.script.settings:
+        if source.script.settings or source.script.has_transactions:
             # /db/load stops at the first error, and a second request might come late or never. /db/execute goes on
-            # after an error, so one entry of the log runs the file and restores the settings.
+            # after an error, so one entry of the log runs the file and restores the settings. It also ends a
+            # transaction that failed, which /db/load of rqlite 8.31 leaves open.
             cleanup = yield from _cleanup(session, source.script, timeout)
             request = request._replace(target=_EXECUTE, upload=StatementsUpload(upload, cleanup))
         yield from _drop_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
@@ -113,6 +114,10 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
 
 def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flow[list[str]]:
     """Return the statements that leave the server's connection as it was, whether the script fails or not."""
+    # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
+    rollback = ["SAVEPOINT cleanup; ROLLBACK"]
+    if not script.settings:
+        return rollback
     answer = yield from send_statements(
         session,
         f"{QUERY}&level=weak{REDIRECT}",
@@ -121,8 +126,6 @@ def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flo
         RequestKind.READ,
     )
     answer.results[0].check()
-    # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
-    rollback = ["SAVEPOINT cleanup; ROLLBACK"]
     return rollback + script.cleanup(foreign_keys=bool(answer.results[0].values[0][0]))
 
 

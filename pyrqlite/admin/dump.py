@@ -7,7 +7,7 @@ or parts of values. That of apsw's shell drops the tables of the database that i
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, NamedTuple
 
 import apsw
@@ -25,7 +25,7 @@ _ORDER = ("table", "view", "virtual", "shadow", "index", "trigger")
 _OBJECTS = """
     SELECT coalesce(l.type, s.type), s.name, s.tbl_name, s.sql
     FROM sqlite_schema AS s LEFT JOIN pragma_table_list AS l ON s.type = 'table' AND l.name = s.name
-    WHERE s.name NOT GLOB 'sqlite_*' ORDER BY iif(s.type = 'table', s.name, s.rowid)
+    WHERE s.name NOT GLOB 'sqlite_*' ORDER BY iif(l.type != 'virtual', s.name, s.rowid)
 """
 
 
@@ -52,6 +52,8 @@ def dump(
     try:
         with closing(apsw.Connection(path)) as database:
             objects = _choose(database, tables, like)
+            if like in (None, "%"):
+                _check_virtual_tables(objects)
             keys = "SELECT count(*) FROM pragma_foreign_key_list(?)"
             if any(database.execute(keys, (each.name,)).get for each in objects):
                 yield "PRAGMA foreign_keys=OFF;"
@@ -94,6 +96,17 @@ def _choose(
             if apsw.strlike(like, each.owner if each.kind == "shadow" else each.name) == 0
         ]
     return sorted(objects, key=lambda each: _ORDER.index(each.kind))
+
+
+def _check_virtual_tables(objects: Sequence[_SchemaObject]) -> None:
+    """Raise apsw.Error if one cannot be created again, for example without the table that has its content."""
+    with closing(apsw.Connection(":memory:")) as empty:
+        for each in objects:
+            if each.kind == "virtual":
+                empty.execute(each.sql)
+            elif each.kind in ("table", "view"):
+                with suppress(apsw.SQLError):  # it calls a function that only the server has
+                    empty.execute(each.sql)
 
 
 def _statements(database: apsw.Connection, found: _SchemaObject) -> Iterator[str]:

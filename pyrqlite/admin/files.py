@@ -29,6 +29,10 @@ File = str | os.PathLike[str] | BinaryIO
 Progress = Callable[[int, int | None], object]
 
 _GZIP = b"\x1f\x8b"
+# An FTS4 index may lag behind the table that has its content. That harms no node, and a backup of it has to load.
+_FIRST_DAMAGE = """
+    SELECT * FROM pragma_quick_check WHERE quick_check NOT GLOB 'malformed inverted index for FTS4 *' LIMIT 1
+"""
 
 
 class FileDownload:
@@ -323,7 +327,7 @@ def _check_sound(path: str, name: str) -> None:
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     try:
         with closing(apsw.Connection(uri, flags)) as database:
-            problem = database.execute("PRAGMA quick_check(1)").get
+            problem = database.execute(_FIRST_DAMAGE).get or "ok"
     except apsw.SQLError as error:
         raise ProgrammingError(
             f"{name} cannot be checked for damage ({error}): nothing was sent. If it needs an extension that the "

@@ -243,3 +243,53 @@ def test_what_would_stay_is_refused(connect: Connect, sql: str) -> None:
     with pytest.raises(NotSupportedError):
         load(connection, f"CREATE TABLE t (a); {sql};")
     assert connection.execute("PRAGMA table_info(t)").fetchall() == []
+
+
+@pytest.mark.parametrize(("begin", "end"), [("BEGIN", "COMMIT"), ("SAVEPOINT a", "RELEASE a")])
+def test_a_failed_load_leaves_no_transaction_open(
+    server: RunningServer, connect: Connect, begin: str, end: str
+) -> None:
+    connection = connect(server.url)
+    connection.execute("CREATE TABLE t (a UNIQUE)")
+    with pytest.raises(IntegrityError, match="nothing was applied"):
+        load(connection, f"{begin}; INSERT INTO t VALUES (1); INSERT INTO t VALUES (1); {end};")
+    load(connection, "INSERT INTO t VALUES (2)")
+    assert connection.execute("SELECT a FROM t").fetchall() == [(2,)]
+
+
+def test_a_virtual_table_with_the_content_of_another(connect: Connect) -> None:
+    connection, copy = connect(":memory:"), apsw.Connection(":memory:")
+    given(
+        connection,
+        """CREATE VIRTUAL TABLE texts USING fts4(body); INSERT INTO texts VALUES ('foxes');
+        CREATE VIRTUAL TABLE stems USING fts4(content=texts, tokenize=porter);
+        INSERT INTO stems (stems) VALUES ('rebuild')""",
+    )
+    copy.execute(dumped(connection))
+    assert copy.execute("SELECT body FROM stems").get == "foxes"
+    with pytest.raises(NotSupportedError, match="texts"):
+        dumped(connection, "stems")
+
+
+def test_content_with_the_name_of_a_shadow_table(connect: Connect) -> None:
+    connection = connect(":memory:")
+    given(
+        connection,
+        "CREATE TABLE docs_content (body); CREATE VIRTUAL TABLE docs USING fts4(content=docs_content)",
+    )
+    with pytest.raises(NotSupportedError, match="binary backup"):
+        dumped(connection)
+
+
+def test_a_backup_loads_if_its_full_text_index_lags(
+    server: RunningServer, connect: Connect
+) -> None:
+    connection = connect(server.url)
+    load(
+        connection,
+        "CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts4(content=t); INSERT INTO t VALUES ('fox')",
+    )
+    connection.admin.backup(file := io.BytesIO())
+    connection.execute("DELETE FROM t")
+    connection.admin.load(io.BytesIO(file.getvalue()))
+    assert connection.execute("SELECT a FROM t").fetchall() == [("fox",)]
