@@ -43,6 +43,7 @@ _URL_IN_PATH = re.compile(
     r"""\b(https?|rqlite[+\w]*)(:|%3A)[/\\]  # pathlib leaves one slash, and may put a folder in front
     | \w\w://
     | \w:[^/\\]*@  # user:password@host
+    | (:4001|\b(localhost|\d+(\.\d+){3}):\d+)$  # the scheme was forgotten
     """,
     re.IGNORECASE | re.VERBOSE,
 )

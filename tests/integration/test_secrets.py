@@ -162,6 +162,12 @@ def test_url_that_became_a_path(url: str) -> None:
     assert not list(path.parent.iterdir())
 
 
+@pytest.mark.parametrize("address", ["db:4001", "localhost:4003", "10.0.0.1:80"])
+def test_address_without_a_scheme(address: str) -> None:
+    with pytest.raises(REFUSALS, match="looks like a URL"):
+        sqlite3.connect(address)
+
+
 @pytest.mark.parametrize("name", ["http.db", "me@example.com.db", "2026-01-01T10:30.db"])
 def test_paths_that_are_not_urls(name: str) -> None:
     with closing(sqlite3.connect(Path(name).absolute())) as connection:
