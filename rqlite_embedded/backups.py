@@ -80,8 +80,10 @@ def replace(database: Database, data: Iterable[bytes], time_limit: float) -> Non
             with closing(apsw.Connection(path)) as source:
                 end = monotonic() + time_limit
                 source.set_progress_handler(lambda: monotonic() > end, 1000)
-                if (problem := source.execute("PRAGMA quick_check(1)").fetchall()[0][0]) != "ok":
-                    raise InvalidDatabase(f"invalid SQLite data: {problem}")
+                for (problem,) in source.execute("PRAGMA quick_check").fetchall():
+                    # An FTS4 index may lag behind the table that has its content.
+                    if not str(problem).startswith(("ok", "malformed inverted index for FTS4")):
+                        raise InvalidDatabase(f"invalid SQLite data: {problem}")
                 database.writer.exclusively(lambda session: _copy(source, session))
         except apsw.InterruptError:
             raise InvalidDatabase("the file was not checked in time: see -time-limit") from None

@@ -30,9 +30,7 @@ Progress = Callable[[int, int | None], object]
 
 _GZIP = b"\x1f\x8b"
 # An FTS4 index may lag behind the table that has its content. That harms no node, and a backup of it has to load.
-_FIRST_DAMAGE = """
-    SELECT * FROM pragma_quick_check WHERE quick_check NOT GLOB 'malformed inverted index for FTS4 *' LIMIT 1
-"""
+_STALE_INDEX = "malformed inverted index for FTS4"
 
 
 class FileDownload:
@@ -327,7 +325,8 @@ def _check_sound(path: str, name: str) -> None:
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     try:
         with closing(apsw.Connection(uri, flags)) as database:
-            problem = database.execute(_FIRST_DAMAGE).get or "ok"
+            found = (str(row[0]) for row in database.execute("PRAGMA quick_check").fetchall())
+            problem = next((each for each in found if not each.startswith(_STALE_INDEX)), "ok")
     except apsw.SQLError as error:
         raise ProgrammingError(
             f"{name} cannot be checked for damage ({error}): nothing was sent. If it needs an extension that the "
