@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite import connection
 from pyrqlite.constants import UNLIMITED_REDIRECTS
 from pyrqlite.cursors import Cursor
-from pyrqlite.errors import ProgrammingError
+from pyrqlite.errors import InterfaceError, ProgrammingError
 from pyrqlite.options import DEFAULT_PORT, Options, check_names
 from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
 
@@ -48,6 +48,9 @@ class Connection(connection.Connection):
         if user is not None and password is not None:
             options.update(user=user, password=password)
         seconds = None if self.timeout is None else float(self.timeout)
+        if isinstance(port, str) and not port.strip().isdecimal():
+            # int() would quote it, and in an address that was split at the wrong colon it is the password.
+            raise InterfaceError("a port is a number from 1 to 65535")
         port_of_scheme = 443 if scheme == "https" or ssl_context else 80
         super().__init__(
             Options(
