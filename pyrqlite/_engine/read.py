@@ -16,6 +16,7 @@ from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.columns import count_columns, known_columns, shows_columns
 from pyrqlite._protocol.messages import EXPLAIN, QUERY, Answer, Item, Result, decode_rows, item
 from pyrqlite._protocol.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
+from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transaction import versions
@@ -217,8 +218,14 @@ def _read_plain_at_node(
     # Only the server's parser recognizes an EXPLAIN.
     target = EXPLAIN if query.statement.kind is StatementKind.EXPLAIN else QUERY
     target += f"&transaction{options.read_query}"
+    text = query.statement.text
+    if (
+        query.statement.kind is StatementKind.PRAGMA
+        and pragma_name(query.statement) == "journal_mode"
+    ):
+        text = "SELECT * FROM pragma_journal_mode"  # older servers take the PRAGMA for a write
     # PRAGMA index_list and its like do not notice by themselves that the schema has changed.
-    items = [RELOAD_SCHEMA, item(query.statement.text, query.values)]
+    items = [RELOAD_SCHEMA, item(text, query.values)]
     send = partial(
         send_statements, session, target, timeout=options.timeout, kind=options.read_kind
     )

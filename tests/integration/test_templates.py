@@ -13,7 +13,16 @@ from tests.unit.sql.test_template import Interpolation, name, t
 
 @pytest.mark.parametrize("autocommit", [True, False])
 @pytest.mark.parametrize(
-    ("verb", "end"), [("SELECT *", ""), ("DELETE", ""), ("DELETE", " RETURNING *")]
+    ("verb", "end"),
+    [
+        ("SELECT *", ""),
+        ("DELETE", ""),
+        pytest.param(
+            "DELETE",
+            " RETURNING *",
+            marks=pytest.mark.since(9, 4, reason="older parsers know no backticks"),
+        ),
+    ],
 )
 def test_unknown_name_is_not_a_text(
     server: RunningServer, autocommit: bool, verb: str, end: str

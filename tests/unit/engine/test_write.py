@@ -527,7 +527,8 @@ def test_settings_are_looked_at_and_never_made(
     nodes = Nodes(results(reloaded, {"columns": [setting], "types": [""], "values": [[now]]}))
     with contextlib.nullcontext() if passes else pytest.raises(NotSupportedError):
         nodes.play(execute(made, sql, None, options_of(made)))
-    assert [sent.statements[1:] for sent in nodes.sent] == [[f"PRAGMA {setting}"]]
+    [[_, asked]] = [sent.statements for sent in nodes.sent]
+    assert asked in (f"PRAGMA {setting}", f"SELECT * FROM pragma_{setting}")
 
 
 @pytest.mark.parametrize(
