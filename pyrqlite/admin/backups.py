@@ -15,13 +15,13 @@ from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transaction.driver_tables import CREATE, VERSIONS, create
 from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
-from pyrqlite.admin.checks import Check, GzipCheck, SqliteCheck, check_complete
 from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
 from pyrqlite.admin.operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin
 from pyrqlite.errors import (
     DatabaseError,
     InterfaceError,
     InternalError,
+    NoLeaderError,
     OperationalError,
     OutcomeUnknownError,
     ProgrammingError,
@@ -61,12 +61,9 @@ class BackupFormat:
     def target(self) -> str:
         if self.fmt == "sql":  # the driver makes the SQL from a binary backup
             return BackupFormat().target
-        flags = [f"fmt={self.fmt}"] + ["vacuum"] * self.vacuum + ["compress"] * self.compress
+        # The driver compresses: a follower that forwards a compressed backup does not end its answer.
+        flags = [f"fmt={self.fmt}"] + ["vacuum"] * self.vacuum
         return f"/db/backup?{'&'.join(flags)}"
-
-    def check(self) -> Check:
-        """Return a check whether what the node sends is complete."""
-        return GzipCheck(SqliteCheck()) if self.compress and self.fmt != "sql" else SqliteCheck()
 
 
 def backup(
@@ -78,21 +75,19 @@ def backup(
     timeout: float | None,
 ) -> Flow[int]:
     """Copy the leader's database, or that of the node `at`, to a file; return the number of bytes."""
-    download = FileDownload(file, form.check, progress)
+    download = FileDownload(file, progress, compress=form.compress and form.fmt != "sql")
     timeout = call_timeout(session, timeout)
     target = form.target + ("&redirect" if at is None else "&noleader")
     request = Request("GET", target, None, RequestKind.ADMIN, timeout, download=download)
     yield from send_to(session, at, request)
-    check_complete(download.check)
+    download.finish()
     return download.done
 
 
 def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
     """Replace the database by a SQLite file, or run a file of SQL."""
     source, timeout = upload.source, call_timeout(session, timeout)
-    yield from send_request(
-        session.cluster, Request("POST", _LOAD, _NOTHING, RequestKind.ADMIN, timeout)
-    )
+    yield from _find_leader(session, timeout)
     request = Request("POST", _LOAD, None, RequestKind.WRITE, timeout, upload=upload)
     if source.script is not None:
         if source.script.settings or source.script.has_transactions:
@@ -110,6 +105,18 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
         session.database.expire_schema()
     yield from invalidate_transactions(session, timeout)
     upload.finish()
+
+
+def _find_leader(session: Session, timeout: float | None) -> Flow[None]:
+    request = Request("POST", _LOAD, _NOTHING, RequestKind.ADMIN, timeout)
+    try:
+        yield from send_request(session.cluster, request)
+    except NoLeaderError as error:
+        if "200 not leader" in str(error):
+            error.args = (
+                f"{error}. Before rqlite 8.36.14 a follower does not forward a load: name all nodes in the URL",
+            )
+        raise
 
 
 def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flow[list[str]]:

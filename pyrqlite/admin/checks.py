@@ -6,30 +6,14 @@ message after the data. So only the data shows that something is missing.
 
 from __future__ import annotations
 
-import zlib
-from typing import Protocol
-
 from pyrqlite.errors import OperationalError
 
 _MAGIC = b"SQLite format 3\x00"
 _HEADER = 100
-_MIB = 1 << 20
-
-
-class Check(Protocol):
-    """Checks a backup as it arrives. `total` is its size in bytes, if that is known."""
-
-    total: int | None
-
-    def feed(self, piece: bytes) -> None:
-        """Take the next bytes."""
-
-    def problem(self) -> str | None:
-        """Return what is wrong with the backup, or None if it is complete."""
 
 
 class SqliteCheck:
-    """A SQLite file must be as long as its header says."""
+    """A SQLite file must be as long as its header says: `total` bytes, once that has arrived."""
 
     def __init__(self) -> None:
         self.total: int | None = None
@@ -50,39 +34,6 @@ class SqliteCheck:
         if self._length % page_size(self._head):
             return "there is more data after its end"
         return None
-
-
-class GzipCheck:
-    """A compressed backup must be complete gzip data, and complete inside."""
-
-    total: int | None = None
-
-    def __init__(self, inner: Check) -> None:
-        self._inner = inner
-        self._unpacker = zlib.decompressobj(wbits=31)
-        self._damage: str | None = None
-
-    def feed(self, piece: bytes) -> None:
-        if self._damage is not None:
-            return
-        if self._unpacker.eof:
-            self._damage = "there is more data after its end"
-            return
-        try:
-            unpacked = piece
-            while (piece or len(unpacked) == _MIB) and not self._unpacker.eof:
-                unpacked = self._unpacker.decompress(piece, _MIB)
-                self._inner.feed(unpacked)
-                piece = self._unpacker.unconsumed_tail
-        except zlib.error as error:
-            self._damage = f"it cannot be decompressed ({error})"
-        if self._unpacker.unused_data:
-            self._damage = "there is more data after its end"
-
-    def problem(self) -> str | None:
-        if self._damage is None and not self._unpacker.eof:
-            return "the end of the compressed stream is missing"
-        return self._damage or self._inner.problem()
 
 
 def page_size(header: bytes) -> int:
@@ -109,7 +60,7 @@ def is_sqlite(header: bytes) -> bool:
     return header.startswith(_MAGIC[:13])
 
 
-def check_complete(check: Check) -> None:
+def check_complete(check: SqliteCheck) -> None:
     """Raise OperationalError if the backup is not complete."""
     problem = check.problem()
     if problem is not None:

@@ -22,7 +22,7 @@ from typing import Any, BinaryIO
 
 from pyrqlite._sql.script_file import ScriptFile, check_script
 from pyrqlite._transport.io import PIECE, LocalFailure
-from pyrqlite.admin.checks import Check, database_size, is_sqlite
+from pyrqlite.admin.checks import SqliteCheck, check_complete, database_size, is_sqlite
 from pyrqlite.errors import OperationalError, ProgrammingError
 
 File = str | os.PathLike[str] | BinaryIO
@@ -37,12 +37,12 @@ class FileDownload:
     """Writes a backup to a file as it arrives, checks whether it is complete, and reports the progress."""
 
     def __init__(
-        self, file: BinaryIO, check: Callable[[], Check], progress: Progress | None
+        self, file: BinaryIO, progress: Progress | None, *, compress: bool = False
     ) -> None:
         self.done = 0
-        self.check = check()
+        self.check = SqliteCheck()
         self._file = file
-        self._make_check = check
+        self._packer = zlib.compressobj(wbits=31) if compress else None
         self._progress = progress
         self._length: int | None = None
         self._start: int | None = None
@@ -54,7 +54,9 @@ class FileDownload:
             elif self.done:
                 self._go_back()
         self.done, self._length = 0, length
-        self.check = self._make_check()
+        self.check = SqliteCheck()
+        if self._packer is not None:
+            self._packer = zlib.compressobj(wbits=31)
 
     def _go_back(self) -> None:
         if not self._file.seekable():
@@ -66,13 +68,22 @@ class FileDownload:
         self._file.truncate()
 
     def write(self, piece: bytes) -> None:
+        self.check.feed(piece)
+        self._store(piece if self._packer is None else self._packer.compress(piece))
+
+    def finish(self) -> None:
+        """Write the last bytes. Raise OperationalError if the backup is not complete."""
+        check_complete(self.check)
+        if self._packer is not None:
+            self._store(self._packer.flush())
+
+    def _store(self, piece: bytes) -> None:
         with _local():
             _write(self._file, piece)
-            self.check.feed(piece)
             self.done += len(piece)
             if self._progress is not None:
                 total = self._length if self._length is not None else self.check.total
-                self._progress(self.done, total)
+                self._progress(self.done, None if self._packer else total)
 
 
 def _write(file: BinaryIO, piece: bytes) -> None:

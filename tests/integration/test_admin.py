@@ -26,7 +26,7 @@ from pyrqlite import (
     aio,
 )
 from pyrqlite.admin.backups import BackupFormat
-from pyrqlite.admin.checks import check_complete, database_size
+from pyrqlite.admin.checks import SqliteCheck, check_complete, database_size
 from tests.integration.conftest import Connect
 from tests.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.servers import ClusterFactory, NodeFactory, RunningServer, fresh
@@ -492,8 +492,8 @@ class TestClusters:
         copy.close()
         assert summary(connection) == before
         # A follower that hands its leader's copy on ends it in good order: only the bytes tell.
-        form = BackupFormat(compress=True)
-        check = form.check()
+        form = BackupFormat()
+        check = SqliteCheck()
         check.feed(forwarded(cluster.followers()[0], cluster.leader(), form))
         with pytest.raises(OperationalError, match="not complete"):
             check_complete(check)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import io
 import random
 import sqlite3
 import struct
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import apsw
@@ -16,7 +17,7 @@ import pytest
 import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
 from tests.integration.conftest import Connect
-from tests.rqlited import NodeOptions, wait_until
+from tests.rqlited import NodeOptions, version_of, wait_until
 from tests.servers import ClusterFactory, NodeFactory, RunningServer, fresh
 from tests.worlds import World
 
@@ -293,3 +294,21 @@ def test_a_backup_loads_if_its_full_text_index_lags(
     connection.execute("DELETE FROM t")
     connection.admin.load(io.BytesIO(file.getvalue()))
     assert connection.execute("SELECT a FROM t").fetchall() == [("fox",)]
+
+
+@pytest.mark.slow
+def test_through_a_follower_that_forwards(
+    cluster_factory: ClusterFactory, connect: Connect
+) -> None:
+    follower = cluster_factory(3).followers()[0]
+    connection = connect(follower.url, discovery=False, timeout=10)
+    connection.execute("CREATE TABLE stars (a)")
+    size = connection.admin.backup(file := io.BytesIO(), compress=True)
+    assert size == len(file.getvalue())
+    assert b"CREATE TABLE stars" in gzip.decompress(file.getvalue())
+    with (
+        pytest.raises(pyrqlite.OperationalError, match="name all nodes")
+        if version_of(follower.binary) < (8, 36, 14)
+        else nullcontext()
+    ):
+        connection.admin.load(io.BytesIO(file.getvalue()))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import gzip
-import os
 import sqlite3
 from collections.abc import Callable
 from functools import cache
@@ -12,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from pyrqlite.admin.checks import Check, GzipCheck, SqliteCheck, check_complete
+from pyrqlite.admin.checks import SqliteCheck, check_complete
 from pyrqlite.errors import OperationalError
 
 MESSAGE = b"read tcp 127.0.0.1:4002: connection reset by peer\n"
@@ -33,16 +31,15 @@ def database(pages: int = 9, page_size: int = 4096) -> bytes:
         return file.read_bytes()
 
 
-def fed(check: Check, data: bytes, step: int = 1000) -> Check:
+def fed(check: SqliteCheck, data: bytes, step: int = 1000) -> SqliteCheck:
     for start in range(0, len(data), step):
         check.feed(data[start : start + step])
     return check
 
 
-KINDS: dict[str, tuple[Callable[[], Check], Callable[[], bytes]]] = {
+KINDS: dict[str, tuple[Callable[[], SqliteCheck], Callable[[], bytes]]] = {
     "binary": (SqliteCheck, database),
     "large pages": (SqliteCheck, lambda: database(4, 65536)),
-    "binary, compressed": (lambda: GzipCheck(SqliteCheck()), lambda: gzip.compress(database())),
 }
 
 
@@ -68,26 +65,6 @@ class TestEachKind:
         for end in (0, len(whole) // 2, len(whole) - 10, len(whole)):
             with pytest.raises(OperationalError, match="not complete"):
                 check_complete(fed(make(), whole[:end] + MESSAGE))
-
-
-def test_whole_gzip_of_half_a_database() -> None:
-    half = gzip.compress(database()[:8192])
-    with pytest.raises(OperationalError, match=r"it has 8,192 of"):
-        check_complete(fed(GzipCheck(SqliteCheck()), half))
-
-
-def test_what_grows_beyond_one_step_when_it_is_unpacked() -> None:
-    data = database(pages=3 * (1 << 20) // 4096 + 5)
-    assert len(data) > 3 << 20
-    for step in (100, 1 << 20):
-        check_complete(fed(GzipCheck(SqliteCheck()), gzip.compress(data), step))
-
-
-def test_damaged_gzip() -> None:
-    packed = bytearray(gzip.compress(os.urandom(5000)))
-    packed[2000] ^= 0xFF
-    with pytest.raises(OperationalError, match="cannot be decompressed"):
-        check_complete(fed(GzipCheck(SqliteCheck()), bytes(packed)))
 
 
 def test_total_is_known_from_the_header() -> None:

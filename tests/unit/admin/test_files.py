@@ -13,7 +13,6 @@ from typing import BinaryIO, cast
 import pytest
 
 from pyrqlite._transport.io import LocalFailure
-from pyrqlite.admin.checks import SqliteCheck
 from pyrqlite.admin.files import FileDownload, FileUpload, open_source, open_target
 from pyrqlite.errors import ProgrammingError
 
@@ -97,7 +96,7 @@ class TestDownloads:
         file = io.BytesIO(b"head")
         file.seek(4)
         told: list[tuple[int, int | None]] = []
-        download = FileDownload(file, SqliteCheck, lambda *seen: told.append(seen))
+        download = FileDownload(file, lambda *seen: told.append(seen))
         download.begin(None)
         download.write(b"a long beginning")
         download.begin(9)
@@ -107,7 +106,7 @@ class TestDownloads:
 
     def test_what_cannot_be_taken_back(self) -> None:
         stream = Stream()
-        download = FileDownload(cast(BinaryIO, stream), SqliteCheck, None)
+        download = FileDownload(cast(BinaryIO, stream), None)
         for _ in range(2):  # nothing was written yet
             download.begin(None)
         download.write(b"more than ten bytes")
@@ -120,7 +119,7 @@ class TestDownloads:
         def fail(done: int, total: int | None) -> None:
             raise error
 
-        download = FileDownload(io.BytesIO(), SqliteCheck, fail)
+        download = FileDownload(io.BytesIO(), fail)
         download.begin(None)
         with pytest.raises(LocalFailure) as caught:
             download.write(b"x")
