@@ -5,12 +5,14 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache, wraps
+from functools import cached_property, lru_cache, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from pyrqlite._sql.grammar.statements import parse_tokens
 from pyrqlite._sql.parameters import Placeholders, apply_templates, bind
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.tokens import Token, significant
+from pyrqlite._sql.tree import Node
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
 
@@ -72,6 +74,16 @@ class Statement:
     locks: bool = False
     is_stateless: bool = False
     memo: dict[Any, Any] = field(default_factory=dict, repr=False)
+
+    @cached_property
+    def tree(self) -> Node:
+        """Its syntax tree, with spans in `text`; `tree.Unknown` if the grammar does not know it."""
+        numbers = {token.start: number for number, token in self.placeholders.occurrences}
+        return parse_tokens(self.text, self.tokens, numbers)
+
+    def text_of(self, node: Node) -> str:
+        """Return a node of the tree as it was written."""
+        return self.text[node.start : node.stop]
 
     def bind(self, values: Sequence[object]) -> Query:
         """Return the statement with these values, which are in the order of their numbers."""

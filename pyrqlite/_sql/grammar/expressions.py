@@ -1,0 +1,253 @@
+"""The rules for expressions, by precedence climbing."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.grammar.reader import Reader
+from pyrqlite._sql.tokens import TokenKind
+
+QUERY_START = ("SELECT", "VALUES", "WITH")
+CLOCK_KEYWORDS = ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
+
+# The operators that follow an operand, the weakest first. NOT is that of NOT IN and its like.
+_LEVELS = (
+    "OR",
+    "AND",
+    "= == <> != IS IN LIKE GLOB MATCH REGEXP BETWEEN ISNULL NOTNULL NOT",
+    "< <= > >=",
+    "& | << >>",
+    "+ -",
+    "* / %",
+    "|| -> ->>",
+    "COLLATE",
+)
+_PRECEDENCE = {word: level for level, text in enumerate(_LEVELS, 1) for word in text.split()}
+_SYNONYMS = {"==": "=", "!=": "<>"}
+_PATTERN_OPERATORS = ("LIKE", "GLOB", "MATCH", "REGEXP")
+_FRAMES = ("ROWS", "RANGE", "GROUPS")
+
+
+class ExpressionRules(Reader, ABC):
+    """Reads expressions."""
+
+    @abstractmethod
+    def subquery(self) -> tree.Subquery:
+        """Read a query in parentheses."""
+
+    def expression(self, above: int = 0) -> tree.Expression:
+        """Read an expression whose operators have a higher precedence than `above`."""
+        first = self.position
+        left = self.span(first, self.operand())
+        while (level := _PRECEDENCE.get(self.peek(), 0)) > above:
+            left = self.span(first, self._operation(left, level))
+        return left
+
+    def clause(self, keyword: str) -> tree.Expression | None:
+        """Read a keyword and its expression, if they follow."""
+        return self.expression() if self.accept(keyword) else None
+
+    def _operation(self, left: tree.Expression, level: int) -> tree.Expression:
+        is_negated = bool(self.accept("NOT"))
+        if is_negated:
+            operator = self.expect("NULL", "IN", "BETWEEN", *_PATTERN_OPERATORS)
+        else:
+            operator = self.advance().text.upper()
+        match operator:
+            case "ISNULL":
+                return tree.Unary("ISNULL", left)
+            case "NOTNULL" | "NULL":
+                return tree.Unary("NOTNULL", left)
+            case "COLLATE":
+                return tree.Collate(left, self.name())
+            case "IN":
+                among = self._list_or_subquery() if self.peek() == "(" else self.table()
+                return tree.In(left, is_negated, among)
+            case "BETWEEN":
+                low = self.expression(_PRECEDENCE["AND"])
+                self.expect("AND")
+                return tree.Between(left, is_negated, low, self.expression(level))
+            case "IS":
+                if self.accept("NOT"):
+                    operator += " NOT"
+                if self.phrase("DISTINCT", "FROM"):
+                    operator += " DISTINCT FROM"
+        right = self.expression(level)
+        if operator in _PATTERN_OPERATORS:
+            escape = self.expression(level) if self.accept("ESCAPE") else None
+            return tree.Like(left, is_negated, operator, right, escape)
+        return tree.Binary(left, _SYNONYMS.get(operator, operator), right)
+
+    def operand(self) -> tree.Expression:
+        """Read what an expression begins with. The caller gives it its span."""
+        match self.tokens[self.position].kind:
+            case TokenKind.PARAMETER:
+                return tree.Parameter(self.numbers[self.advance().start])
+            case TokenKind.NUMBER:
+                return tree.Literal(_number(self.advance().text))
+            case TokenKind.STRING if self.peek(1) != ".":
+                return tree.Literal(self.advance().name)
+            case TokenKind.BLOB:
+                return tree.Literal(bytes.fromhex(self.advance().text[2:-1]))
+        if self.peek() == "(":
+            return self._list_or_subquery()
+        word = self.accept(
+            "NULL", "NOT", "-", "+", "~", "EXISTS", "CASE", "CAST", "RAISE", *CLOCK_KEYWORDS
+        )
+        if word:
+            return self._operand_after(word)
+        return self._call() if self.peek(1) == "(" else self._reference()
+
+    def _operand_after(self, word: str) -> tree.Expression:
+        match word:
+            case "NULL":
+                return tree.Literal(None)
+            case "NOT":
+                return tree.Unary(word, self.expression(_PRECEDENCE["AND"]))
+            case "-" | "+" | "~":
+                return tree.Unary(word, self.expression(_PRECEDENCE["COLLATE"]))
+            case "EXISTS":
+                return tree.Exists(self.subquery())
+            case "CASE":
+                return self._case()
+            case "CAST":
+                return self.enclosed(self._cast)
+            case "RAISE":
+                return self.enclosed(self._raise)
+        return tree.Call(word.lower(), False, [], [], None, None)
+
+    def _reference(self) -> tree.Reference:
+        schema, table, name = None, None, self.name()
+        while schema is None and self.accept("."):
+            schema, table, name = table, name, self.name()
+        return tree.Reference(schema, table, name)
+
+    def _list_or_subquery(self) -> tree.Parentheses | tree.Subquery:
+        return self.subquery() if self.peek(1) in QUERY_START else self.parentheses()
+
+    def parentheses(self) -> tree.Parentheses:
+        first = self.position
+        self.expect("(")
+        items = [] if self.peek() == ")" else self.list_of(self.expression)
+        self.expect(")")
+        return self.span(first, tree.Parentheses(items))
+
+    def table(self) -> tree.Table:
+        first, name = self.position, self.object_name()
+        arguments = self.parentheses() if self.peek() == "(" else None
+        return self.span(first, tree.Table(name, arguments))
+
+    def _case(self) -> tree.Case:
+        operand = None if self.peek() == "WHEN" else self.expression()
+        branches = [self._when()]
+        while self.peek() == "WHEN":
+            branches.append(self._when())
+        otherwise = self.clause("ELSE")
+        self.expect("END")
+        return tree.Case(operand, branches, otherwise)
+
+    def _when(self) -> tree.When:
+        first = self.position
+        self.expect("WHEN")
+        condition = self.expression()
+        self.expect("THEN")
+        return self.span(first, tree.When(condition, self.expression()))
+
+    def _cast(self) -> tree.Cast:
+        operand = self.expression()
+        self.expect("AS")
+        return tree.Cast(operand, self.type_name())
+
+    def type_name(self) -> tree.TypeName | None:
+        first, words = self.position, []
+        while self.is_plain_name():
+            if (self.peek(), self.peek(1), self.peek(2)) == ("GENERATED", "ALWAYS", "AS"):
+                break
+            words.append(self.advance().name)
+        if not words:
+            return None
+        if self.peek() == "(":
+            self.parentheses()  # SQLite ignores the size
+        return self.span(first, tree.TypeName(" ".join(words)))
+
+    def _raise(self) -> tree.Raise:
+        return tree.Raise(self.expect("IGNORE", "ROLLBACK", "ABORT", "FAIL"), self.clause(","))
+
+    # Calls and windows
+
+    def _call(self) -> tree.Call:
+        function = self.name().folded
+        self.expect("(")
+        is_distinct = self.accept("DISTINCT", "ALL") == "DISTINCT"
+        is_empty = self.accept("*") or self.peek() in (")", "ORDER")
+        arguments = [] if is_empty else self.list_of(self.expression)
+        order = self.order_by()
+        self.expect(")")
+        return tree.Call(function, is_distinct, arguments, order, self._filter(), self._over())
+
+    def _filter(self) -> tree.Expression | None:
+        if not self.phrase("FILTER", "(", "WHERE"):
+            return None
+        condition = self.expression()
+        self.expect(")")
+        return condition
+
+    def _over(self) -> tree.Window | tree.Name | None:
+        # With anything else after it, OVER is an alias.
+        if not ((self.peek(1) == "(" or self.is_name(1)) and self.accept("OVER")):
+            return None
+        return self.window() if self.peek() == "(" else self.name()
+
+    def window(self) -> tree.Window:
+        first = self.position
+        self.expect("(")
+        base = None if self.peek() in ("PARTITION", "ORDER", ")", *_FRAMES) else self.name()
+        partition = self.list_of(self.expression) if self.phrase("PARTITION", "BY") else []
+        order = self.order_by()
+        bounds = self._frame() if self.accept(*_FRAMES) else []
+        self.expect(")")
+        return self.span(first, tree.Window(base, partition, order, bounds))
+
+    def _frame(self) -> list[tree.Expression]:
+        has_two_bounds = self.accept("BETWEEN")
+        bounds = self._bound()
+        if has_two_bounds:
+            self.expect("AND")
+            bounds += self._bound()
+        if self.accept("EXCLUDE") and not (
+            self.phrase("NO", "OTHERS") or self.phrase("CURRENT", "ROW")
+        ):
+            self.expect("GROUP", "TIES")
+        return bounds
+
+    def _bound(self) -> list[tree.Expression]:
+        if self.phrase("CURRENT", "ROW"):
+            return []
+        distance = [] if self.accept("UNBOUNDED") else [self.expression()]
+        self.expect("PRECEDING", "FOLLOWING")
+        return distance
+
+    def order_by(self) -> list[tree.OrderingTerm]:
+        return self.ordering_terms() if self.phrase("ORDER", "BY") else []
+
+    def ordering_terms(self) -> list[tree.OrderingTerm]:
+        return self.list_of(self._ordering_term)
+
+    def _ordering_term(self) -> tree.OrderingTerm:
+        first, value = self.position, self.expression()
+        direction = self.accept("ASC", "DESC")
+        nulls = self.expect("FIRST", "LAST") if self.accept("NULLS") else ""
+        return self.span(first, tree.OrderingTerm(value, direction, nulls))
+
+
+def _number(text: str) -> int | float:
+    """Return the value of a number: hexadecimal ones have 64 bits with a sign, larger decimal ones are REAL."""
+    text = text.replace("_", "")
+    if text[:2] in ("0x", "0X"):
+        value = int(text, 16)
+        return value - 2**64 if value >= 2**63 else value
+    digits = text.lstrip("0") or "0"
+    # Python refuses to convert thousands of digits.
+    is_integer = digits.isdecimal() and len(digits) < 20 and int(digits) < 2**63
+    return int(digits) if is_integer else float(text)

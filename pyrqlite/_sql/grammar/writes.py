@@ -1,0 +1,102 @@
+"""The rules for INSERT, UPDATE and DELETE."""
+
+from __future__ import annotations
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.grammar.queries import QueryRules
+
+RESOLUTIONS = ("ROLLBACK", "ABORT", "FAIL", "IGNORE", "REPLACE")
+
+
+class WriteRules(QueryRules):
+    """Reads writes."""
+
+    def query_or_write(self) -> tree.Query | tree.Write:
+        """Read one of the statements that may begin with WITH."""
+        first, with_ = self.position, self.with_clause()
+        match self.accept("INSERT", "REPLACE", "UPDATE", "DELETE"):
+            case "INSERT":
+                return self.span(first, self._insert(with_, self._resolution()))
+            case "REPLACE":
+                return self.span(first, self._insert(with_, "REPLACE"))
+            case "UPDATE":
+                return self.span(first, self._update(with_))
+            case "DELETE":
+                return self.span(first, self._delete(with_))
+        return self.span(first, self.query_after(with_))
+
+    def _insert(self, with_: tree.With | None, resolution: str) -> tree.Insert:
+        self.expect("INTO")
+        return tree.Insert(
+            with_,
+            resolution,
+            self._target(),
+            columns=self.optional_name_list(),
+            source=self._default_values() or self.query(),
+            upserts=[*iter(self._upsert, None)],
+            returning=self._returning(),
+        )
+
+    def _update(self, with_: tree.With | None) -> tree.Update:
+        return tree.Update(
+            with_,
+            self._resolution(),
+            self._target(),
+            assignments=self._set_clause(),
+            from_=self.from_clause(),
+            where=self.clause("WHERE"),
+            returning=self._returning(),
+            order=self.order_by(),
+            limit=self.limit(),
+        )
+
+    def _delete(self, with_: tree.With | None) -> tree.Delete:
+        self.expect("FROM")
+        return tree.Delete(
+            with_,
+            self._target(),
+            where=self.clause("WHERE"),
+            returning=self._returning(),
+            order=self.order_by(),
+            limit=self.limit(),
+        )
+
+    def _resolution(self) -> str:
+        return self.expect(*RESOLUTIONS) if self.accept("OR") else ""
+
+    def _target(self) -> tree.Target:
+        first, name = self.position, self.object_name()
+        alias = self.name() if self.accept("AS") else None
+        return self.span(first, tree.Target(name, alias, self.index_hint()))
+
+    def _default_values(self) -> tree.DefaultValues | None:
+        first = self.position
+        return self.span(first, tree.DefaultValues()) if self.phrase("DEFAULT", "VALUES") else None
+
+    def _upsert(self) -> tree.Upsert | None:
+        first = self.position
+        if not self.phrase("ON", "CONFLICT"):
+            return None
+        index = self.enclosed(self.ordering_terms) if self.peek() == "(" else []
+        index_where = self.clause("WHERE")
+        self.expect("DO")
+        if self.expect("NOTHING", "UPDATE") == "NOTHING":
+            return self.span(first, tree.Upsert(index, index_where, [], None))
+        upsert = tree.Upsert(index, index_where, self._set_clause(), self.clause("WHERE"))
+        return self.span(first, upsert)
+
+    def _set_clause(self) -> list[tree.Assignment]:
+        self.expect("SET")
+        return self.list_of(self._assignment)
+
+    def _assignment(self) -> tree.Assignment:
+        first = self.position
+        columns = self.name_list().names if self.peek() == "(" else [self.name()]
+        self.expect("=", "==")
+        return self.span(first, tree.Assignment(columns, self.expression()))
+
+    def _returning(self) -> tree.Returning | None:
+        first = self.position
+        if not self.accept("RETURNING"):
+            return None
+        return self.span(first, tree.Returning(self.list_of(self.result_column)))
