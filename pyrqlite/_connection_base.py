@@ -14,7 +14,6 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
-from pyrqlite._engine.locks import abandon_locks
 from pyrqlite._engine.session import (
     ConnectionState,
     Outcome,
@@ -23,9 +22,10 @@ from pyrqlite._engine.session import (
     call_options,
     pending_writes,
 )
+from pyrqlite._engine.transaction.locks import abandon_locks
+from pyrqlite._engine.transaction.transaction import Isolation, Log
 from pyrqlite._forks import with_lock
 from pyrqlite._observer import observed
-from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow
 from pyrqlite._watch import end_watches
 from pyrqlite.errors import (

@@ -1,6 +1,6 @@
 """Notice when the result of a query may have changed: one thread for each database asks for all watched queries.
 
-Every write of the driver notes its time for the names of what it writes (`_transaction/version_names.py`). So the
+Every write of the driver notes its time for the names of what it writes (`_plan/regions.py`). So the
 thread only asks for the times of the names that the queries read: a node twice a second, and a local file 100 times
 a second, where SQLite tells in microseconds that nothing was written.
 """
@@ -18,14 +18,14 @@ from pyrqlite._engine.database import Database
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, Work, send_statements
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.transaction import Isolation
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, names_of
 from pyrqlite._protocol.messages import QUERY
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.statement import StatementKind, parse
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.log import Isolation
-from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, names_of
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.types import adapt

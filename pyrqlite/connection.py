@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 from pyrqlite._cluster.retry_policies import conflict_retry
 from pyrqlite._connection_base import BaseConnection
 from pyrqlite._engine.database import Database, acquire, release
-from pyrqlite._engine.locks import release_locks
 from pyrqlite._engine.read import last_write
-from pyrqlite._engine.savepoints import (
+from pyrqlite._engine.session import pending_writes
+from pyrqlite._engine.transaction.control import (
     abandon_block,
     close_block,
     commit_open,
@@ -22,7 +22,7 @@ from pyrqlite._engine.savepoints import (
     pipelining,
     rollback,
 )
-from pyrqlite._engine.session import pending_writes
+from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template

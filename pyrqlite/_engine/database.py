@@ -9,14 +9,14 @@ from typing import Any, Generic, TypeVar
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
+from pyrqlite._engine.local.file_freshness import FileFreshness
+from pyrqlite._engine.transaction.lock_queue import LocalQueue
+from pyrqlite._engine.transaction.versions import Clock
 from pyrqlite._forks import with_lock
-from pyrqlite._local.file_freshness import FileFreshness
+from pyrqlite._plan.packed_read import PackedRead
+from pyrqlite._plan.row_keys import KeyRanges
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite._protocol.packed_read import PackedRead
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transaction.lock_queue import LocalQueue
-from pyrqlite._transaction.row_keys import KeyRanges
-from pyrqlite._transaction.versions import Clock
 from pyrqlite.options import Options
 
 K = TypeVar("K")

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._engine.session import Session, send_repeatable
+from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._protocol.messages import REQUEST, Item, Result, item
-from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InternalError
 

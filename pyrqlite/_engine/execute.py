@@ -6,12 +6,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
-from pyrqlite._engine.commit import commit
 from pyrqlite._engine.foreign_keys import expects_no_actions
-from pyrqlite._engine.locks import abandon_locks, in_turn, release_locks
 from pyrqlite._engine.prepare import Prepared, prepare
 from pyrqlite._engine.read import read, read_plain
-from pyrqlite._engine.savepoints import commit_open, control, finish
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
@@ -19,13 +16,16 @@ from pyrqlite._engine.settings import (
     apply_settings,
     check_foreign_keys,
 )
-from pyrqlite._engine.transaction import execute_in, execute_many_in
+from pyrqlite._engine.transaction.commit import commit
+from pyrqlite._engine.transaction.control import commit_open, control, finish
+from pyrqlite._engine.transaction.execute import execute_in, execute_many_in
+from pyrqlite._engine.transaction.locks import abandon_locks, in_turn, release_locks
+from pyrqlite._engine.transaction.transaction import Isolation, Log
 from pyrqlite._engine.write import write, write_many, write_prepared, write_script
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse, split
-from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     NotSupportedError,

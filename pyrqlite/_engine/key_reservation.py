@@ -1,4 +1,4 @@
-"""Give keys to new rows before they are inserted. `_transaction/row_keys.py` explains why."""
+"""Give keys to new rows before they are inserted. `_plan/row_keys.py` explains why."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from typing import Any, NamedTuple
 from pyrqlite._engine.prepare import Prepared, prepare
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import CallOptions, Session, send_repeatable
-from pyrqlite._protocol.messages import REQUEST
-from pyrqlite._sql.parameters import apply_templates
-from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._sql.statement import Statement, cached, parse
-from pyrqlite._transaction.driver_tables import ROW_KEYS
-from pyrqlite._transaction.row_keys import (
+from pyrqlite._plan.driver_tables import ROW_KEYS
+from pyrqlite._plan.row_keys import (
     KEY_TAKEN,
     UnkeyedInsert,
     next_key,
     reservation,
     unkeyed_insert,
 )
+from pyrqlite._protocol.messages import REQUEST
+from pyrqlite._sql.parameters import apply_templates
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement, cached, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError
 

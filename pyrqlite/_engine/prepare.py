@@ -8,14 +8,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from pyrqlite._determinism.calls import Calls, calls_in
-from pyrqlite._determinism.defaults import complete
-from pyrqlite._determinism.freeze import ConnectionValues, Context, freeze, freeze_rows
-from pyrqlite._determinism.stored_times import replace_stored_now
-from pyrqlite._determinism.warnings import Cause, write_causes
 from pyrqlite._engine.schema import current_schema, learn_columns
 from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._protocol.returning import view_returned
+from pyrqlite._plan.determinism.calls import Calls, calls_in
+from pyrqlite._plan.determinism.defaults import complete
+from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, freeze_rows
+from pyrqlite._plan.determinism.stored_times import replace_stored_now
+from pyrqlite._plan.determinism.warnings import Cause, write_causes
+from pyrqlite._plan.returning import view_returned
 from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.schema import Schema, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once

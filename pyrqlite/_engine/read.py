@@ -9,18 +9,18 @@ from time import monotonic
 
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.dry_run import DryRun
-from pyrqlite._engine.local_read import options_after, read_local, refresh_local
+from pyrqlite._engine.local.read import options_after, read_local, refresh_local
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_statements
+from pyrqlite._engine.transaction import versions
+from pyrqlite._plan.columns import count_columns, known_columns, shows_columns
+from pyrqlite._plan.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
+from pyrqlite._plan.regions import Names
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.columns import count_columns, known_columns, shows_columns
 from pyrqlite._protocol.messages import EXPLAIN, QUERY, Answer, Item, Result, decode_rows, item
-from pyrqlite._protocol.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.version_names import Names
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, InternalError, ProgrammingError
 

@@ -38,11 +38,11 @@ from pyrqlite._engine.session import (
     send_repeatable,
     send_statements,
 )
+from pyrqlite._engine.transaction import tracking, versions
+from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
+from pyrqlite._plan.regions import SCHEMA
+from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol.messages import EXECUTE, REQUEST, Answer, Item, Result, first_error, item
-from pyrqlite._transaction import tracking, versions
-from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
-from pyrqlite._transaction.row_keys import FORGET_ROW_KEYS
-from pyrqlite._transaction.version_names import SCHEMA
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
 from pyrqlite.errors import (
     Attempt,

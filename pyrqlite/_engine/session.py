@@ -18,6 +18,7 @@ from pyrqlite._cluster.send import (
     unknown_outcome,
 )
 from pyrqlite._engine.database import Database
+from pyrqlite._engine.transaction.transaction import Isolation, Log
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import (
     EXECUTE,
@@ -28,7 +29,6 @@ from pyrqlite._protocol.messages import (
     first_error,
     parse_answer,
 )
-from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import InterfaceError, InternalError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, LEVELS, Options, check_timeout, duration

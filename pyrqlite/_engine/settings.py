@@ -6,11 +6,11 @@ import json
 from functools import partial
 
 from pyrqlite._engine.foreign_keys import refuse_actions
-from pyrqlite._engine.locks import lock_timeout
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
-from pyrqlite._engine.transaction import execute_in, own_schema
+from pyrqlite._engine.transaction.execute import execute_in, own_schema
+from pyrqlite._engine.transaction.locks import lock_timeout
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like import with_case_sensitive_like

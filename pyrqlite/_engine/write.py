@@ -22,7 +22,21 @@ from pyrqlite._engine.returning import check_understood, with_blank
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_repeatable
-from pyrqlite._protocol import bulk_insert
+from pyrqlite._engine.transaction import versions
+from pyrqlite._plan import bulk_insert
+from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.regions import (
+    DEFINITION,
+    MOST_KEYS,
+    SCHEMA,
+    UNKNOWN,
+    FindNames,
+    Names,
+    names_of,
+    names_of_many,
+)
+from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
+from pyrqlite._plan.row_keys import UnkeyedInsert, next_key
 from pyrqlite._protocol.messages import (
     EXECUTE,
     EXECUTE_RETURNING,
@@ -35,25 +49,11 @@ from pyrqlite._protocol.messages import (
     first_error,
     item,
 )
-from pyrqlite._protocol.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind, checked
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.driver_tables import VERSIONS
-from pyrqlite._transaction.row_keys import UnkeyedInsert, next_key
-from pyrqlite._transaction.version_names import (
-    DEFINITION,
-    MOST_KEYS,
-    SCHEMA,
-    UNKNOWN,
-    FindNames,
-    Names,
-    names_of,
-    names_of_many,
-)
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import adapt

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from pyrqlite._engine.schema import current_schema
+from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.regions import EVERYTHING, bucket, key_column
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Column
-from pyrqlite._transaction.driver_tables import VERSIONS
-from pyrqlite._transaction.version_names import EVERYTHING, bucket, key_column
 from pyrqlite._verify.tables import ComparedTable, Key, end_of_piece, find_tables
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, ProgrammingError

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
-from pyrqlite._transaction import tracking
+from pyrqlite._engine.transaction import tracking
 from pyrqlite.admin import backups, operations
 from pyrqlite.admin.files import (
     File,

@@ -8,12 +8,12 @@ from typing import BinaryIO
 
 from pyrqlite._cluster.send import REDIRECT, send_request, unknown_outcome
 from pyrqlite._engine.session import Session, send_statements
+from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._engine.write import invalidate_transactions
+from pyrqlite._plan.driver_tables import CREATE, VERSIONS, create
 from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import EXECUTE, QUERY, REQUEST, Item, parse_answer
 from pyrqlite._sql.script_file import ScriptFile
-from pyrqlite._transaction.driver_tables import CREATE, VERSIONS, create
-from pyrqlite._transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
 from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
 from pyrqlite.admin.operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin

@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._connection_base import BaseConnection
 from pyrqlite._engine.database import Database, acquire, release
-from pyrqlite._engine.locks import release_locks
 from pyrqlite._engine.read import last_write
-from pyrqlite._engine.savepoints import (
+from pyrqlite._engine.transaction.control import (
     abandon_block,
     close_block,
     commit_open,
@@ -21,6 +20,7 @@ from pyrqlite._engine.savepoints import (
     pipelining,
     rollback,
 )
+from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow

@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import NamedTuple
 
 from pyrqlite import INTERNAL_PREFIX
-from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from tests.plain_http import send_once
 
 SECONDS = 20.0

@@ -17,11 +17,11 @@ from pyrqlite import (
 )
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.savepoints import commit_open
 from pyrqlite._engine.send_write import send_write
 from pyrqlite._engine.session import Session, call_options
+from pyrqlite._engine.transaction.control import commit_open
+from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.messages import EXECUTE, Answer
-from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._transport.io import AnswerLost, NotSent
 from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader, results, session
 

@@ -6,7 +6,7 @@ from contextlib import closing
 from typing import Any
 
 import pyrqlite
-from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from tests.replicas.nodes import snapshot
 from tests.rqlited import RqlitedNode, wait_until
 from tests.servers import NodeFactory

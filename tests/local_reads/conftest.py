@@ -7,8 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._engine import commit, local_read
-from pyrqlite._local import file_freshness, node_file
+from pyrqlite._engine.local import file_freshness, node_file
+from pyrqlite._engine.local import read as local_read
+from pyrqlite._engine.transaction import commit
 from tests.rqlited import RqlitedNode
 from tests.servers import fresh
 from tests.transactions.clients import Connect, connecting

@@ -9,7 +9,7 @@ from typing import Any
 from unittest import mock
 
 from pyrqlite import Connection
-from pyrqlite._transaction.log import Log
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node

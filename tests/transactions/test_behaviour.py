@@ -20,7 +20,7 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._transaction.log import Log
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._transport.io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.plain_http import send_once

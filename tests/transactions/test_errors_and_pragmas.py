@@ -52,7 +52,7 @@ def test_only_another_result_is_a_conflict(
         other.execute(change)
         one.commit()
 
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", 1e6)
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 1e6)
     run_beside("REINDEX")  # it counts as a change of everything
     other.execute("DROP TABLE IF EXISTS own")
     with pytest.raises(SerializationError):

@@ -78,7 +78,7 @@ CASES = {
 @pytest.fixture(autouse=True)
 def only_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else commits repeat old reads, whatever the version table says."""
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", math.inf)
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf)
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -131,7 +131,7 @@ def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> N
 def test_an_undone_insert_among_too_many_rows_to_keep(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log._MOST_ROWS", 1)
+    monkeypatch.setattr("pyrqlite._engine.transaction.transaction._MOST_ROWS", 1)
     one.execute("SAVEPOINT s")
     one.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("ROLLBACK TO s")

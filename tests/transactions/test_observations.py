@@ -350,7 +350,7 @@ def test_what_changes_nothing_that_was_seen_is_no_conflict(
 @pytest.fixture
 def by_names_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """A slow transaction repeats its reads, which would hide a missing name."""
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", math.inf)
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf)
 
 
 @pytest.mark.usefixtures("by_names_alone")
@@ -430,7 +430,7 @@ def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: C
 
 
 def test_random_queries_need_no_luck(one: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", 0.0)
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0.0)
     query(one, "SELECT key, random() FROM k UNION ALL SELECT 'a', random()")
     one.execute("INSERT INTO plain VALUES ('done', 1)")
     one.commit()

@@ -113,7 +113,7 @@ def in_order(*transactions: Sequence[str]) -> tuple[list[list[object]], list[obj
 def url(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """A server that enforces foreign keys, with the tables."""
     # Else commits repeat reads that are older than that, whatever the notes say.
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", float("inf"))
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", float("inf"))
     with EmbeddedServer(None, Options(fk=True)) as server:
         with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
             connection.executescript(f"CREATE TABLE log (a); {SCHEMA}")

@@ -80,7 +80,7 @@ def test_old_ones_are_looked_for(
     one: Connection, other: Connection, outsider: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without triggers a change is seen if it is not younger than some milliseconds."""
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", 0.0)
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0.0)
     other.execute("INSERT INTO t VALUES (1, 1, 'x')")
     query(one, "SELECT a FROM t WHERE id = 1")
     one.execute("INSERT INTO plain VALUES (1, 1)")

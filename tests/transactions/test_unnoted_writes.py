@@ -19,7 +19,7 @@ world = one_world  # nothing here depends on how requests are carried
 @pytest.fixture(autouse=True)
 def commits_rely_on_notes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else they repeat reads that are older than that."""
-    monkeypatch.setattr("pyrqlite._engine.commit._MAX_UNCHECKED_SECONDS", float("inf"))
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", float("inf"))
 
 
 def plainly(url: str, *statements: str) -> None:

@@ -13,10 +13,10 @@ import pyrqlite
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._engine.session import CallOptions, Session, call_options
+from pyrqlite._engine.transaction.versions import check_and_note
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._runner import Sender, run
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transaction.versions import check_and_note
 from pyrqlite._transport.io import Flow, Request, Response, SendAll, SendResult, TransportError
 from pyrqlite.node import Node
 from pyrqlite.options import Options, resolve

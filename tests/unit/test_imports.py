@@ -123,16 +123,11 @@ def test_pytest_belongs_to_the_plugin_alone() -> None:
 SHARED = {"errors", "events", "options", "types", "row", "node", "selectors", "_forks"}
 ROOMS = {
     "_sql": set(),
-    "_determinism": {"_sql"},
-    "_protocol": {"_sql"},
-    "_transaction": {"_sql", "_determinism", "_protocol"},
+    "_protocol": set(),
+    "_plan": {"_sql", "_protocol"},
     "_transport": set(),
     "_cluster": {"_transport", "_protocol.errors"},
-    "_local": {"_sql", "_protocol", "_transaction"},
-    "_engine": {
-        *("_sql", "_determinism", "_protocol", "_transaction", "_local"),
-        *("_transport", "_cluster"),
-    },
+    "_engine": {"_sql", "_protocol", "_plan", "_transport", "_cluster"},
 }
 
 

@@ -14,8 +14,8 @@ from pyrqlite._cluster.retry_decision import Action, Failure, action_after
 from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.send_write import send_write
 from pyrqlite._engine.session import send_statements
+from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.messages import EXECUTE
-from pyrqlite._transaction.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.nodes import (

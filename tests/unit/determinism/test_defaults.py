@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._determinism.defaults import complete
-from pyrqlite._determinism.freeze import Context, Frozen, freeze, freeze_rows
+from pyrqlite._plan.determinism.defaults import complete
+from pyrqlite._plan.determinism.freeze import Context, Frozen, freeze, freeze_rows
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import NotSupportedError

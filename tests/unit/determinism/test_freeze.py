@@ -15,8 +15,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._determinism.calls import calls_in
-from pyrqlite._determinism.freeze import ConnectionValues, Context, Frozen, freeze, freeze_rows
+from pyrqlite._plan.determinism.calls import calls_in
+from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, Frozen, freeze, freeze_rows
 from pyrqlite._sql.functions import Meaning, meaning_of
 from pyrqlite._sql.statement import parse
 from pyrqlite._sql.tokens import TokenKind, significant, tokenize

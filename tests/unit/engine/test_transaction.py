@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.savepoints import begin, commit_open
 from pyrqlite._engine.session import Session
+from pyrqlite._engine.transaction.control import begin, commit_open
+from pyrqlite._engine.transaction.versions import END_HOLD, TAKE_LOCK
+from pyrqlite._plan.driver_tables import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
-from pyrqlite._transaction.driver_tables import QUEUE, VERSIONS, create
-from pyrqlite._transaction.versions import END_HOLD, TAKE_LOCK
 from pyrqlite._transport.io import AnswerLost
 from pyrqlite.errors import (
     DatabaseError,

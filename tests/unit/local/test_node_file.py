@@ -15,14 +15,14 @@ from typing import Any
 import pytest
 
 from pyrqlite import InterfaceError
-from pyrqlite._local import node_file
-from pyrqlite._local.node_file import FileRows, Known, NodeFile
+from pyrqlite._engine.local import node_file
+from pyrqlite._engine.local.node_file import FileRows, Known, NodeFile
+from pyrqlite._engine.transaction import versions
+from pyrqlite._plan.driver_tables import VERSIONS, create
+from pyrqlite._plan.regions import UNKNOWN, names_of
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, parse
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.driver_tables import VERSIONS, create
-from pyrqlite._transaction.version_names import UNKNOWN, names_of
 from pyrqlite.types import adapt
 
 KNOWN = Known(database=5, time=10)

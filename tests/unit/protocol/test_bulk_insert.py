@@ -9,7 +9,7 @@ import apsw
 import pytest
 
 from pyrqlite import DataError
-from pyrqlite._protocol import bulk_insert
+from pyrqlite._plan import bulk_insert
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import adapt
 

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite import OperationalError
-from pyrqlite._protocol.columns import EXACT, HEX, count_columns, known_columns
-from pyrqlite._protocol.packed_read import (
+from pyrqlite._plan.columns import EXACT, HEX, count_columns, known_columns
+from pyrqlite._plan.packed_read import (
     WrongForm,
     columns_query,
     names_query,

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.prediction import Prediction, effect_of, predict
+from pyrqlite._engine.transaction.transaction import Isolation, Log, Observation, Write
+from pyrqlite._plan.regions import Names, names_of
+from pyrqlite._plan.row_keys import reservation, unkeyed_insert
 from pyrqlite._protocol.messages import item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.log import Isolation, Log, Observation, Write
-from pyrqlite._transaction.prediction import Prediction, effect_of, predict
-from pyrqlite._transaction.row_keys import reservation, unkeyed_insert
-from pyrqlite._transaction.version_names import Names, names_of
 from pyrqlite.types import Value
 from tests.unit.transaction.random_sql import Database, Shown, Sql
 

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any, NamedTuple
 
+from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS, create
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
-from pyrqlite._transaction.driver_tables import ROW_KEYS, VERSIONS, create
 from pyrqlite.types import Value
 
 _KEYS = (

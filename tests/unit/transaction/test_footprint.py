@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._plan import footprint as footprint_module
+from pyrqlite._plan.footprint import Footprints
 from pyrqlite._sql.schema import schema_from_rows
-from pyrqlite._transaction import footprint as footprint_module
-from pyrqlite._transaction.footprint import Footprints
 from tests.properties import examples
 from tests.unit.transaction.random_sql import Database, RandomSql, Sql
 

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._engine.transaction.local_copy import LocalCopy
+from pyrqlite._plan.regions import names_of
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import parse
-from pyrqlite._transaction.local_copy import LocalCopy
-from pyrqlite._transaction.version_names import names_of
 from tests.properties import examples
 
 SETUP = """

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._engine.transaction import transaction as log_module
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.transaction import Isolation, Log, Observation, Write
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Names, names_of
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
-from pyrqlite._transaction import log as log_module
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.log import Isolation, Log, Observation, Write
-from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, Names, names_of
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
 from tests.properties import examples
 from tests.unit.transaction.local_transaction import ConflictError, LocalTransaction

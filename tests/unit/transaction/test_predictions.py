@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._engine.transaction.prediction import OwnRows, _Predictor, predict_many
+from pyrqlite._plan.row_keys import unkeyed_insert
 from pyrqlite._sql.statement import parse
-from pyrqlite._transaction.prediction import OwnRows, _Predictor, predict_many
-from pyrqlite._transaction.row_keys import unkeyed_insert
 from pyrqlite.types import adapters
 from tests.properties import examples
 from tests.unit.transaction.local_transaction import LocalTransaction

@@ -13,9 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._sql.schema import Table
-from pyrqlite._sql.statement import parse
-from pyrqlite._transaction.row_keys import (
+from pyrqlite._plan.row_keys import (
     FORGET_ROW_KEYS,
     KEY_TAKEN,
     KeyRanges,
@@ -23,6 +21,8 @@ from pyrqlite._transaction.row_keys import (
     reservation,
     unkeyed_insert,
 )
+from pyrqlite._sql.schema import Table
+from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.properties import examples
 from tests.unit.transaction.random_sql import Database

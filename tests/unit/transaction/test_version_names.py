@@ -11,9 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._sql.statement import parse
-from pyrqlite._transaction import version_names
-from pyrqlite._transaction.version_names import (
+from pyrqlite._plan import regions as version_names
+from pyrqlite._plan.regions import (
     ANYTHING,
     DEFINITION,
     EVERYTHING,
@@ -25,6 +24,7 @@ from pyrqlite._transaction.version_names import (
     names_of,
     names_of_many,
 )
+from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.properties import examples
 from tests.unit.transaction.random_sql import Database, RandomSql, Sql

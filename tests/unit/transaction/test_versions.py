@@ -6,9 +6,9 @@ import sqlite3
 
 import pytest
 
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.versions import Clock, check_and_note, is_conflict, newer_names
 from pyrqlite._protocol.messages import Result
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.versions import Clock, check_and_note, is_conflict, newer_names
 from tests.unit.transaction.random_sql import Database, Sql
 
 

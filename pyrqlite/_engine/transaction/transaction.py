@@ -9,13 +9,9 @@ from dataclasses import dataclass, field, replace
 from time import monotonic
 from typing import Any, NamedTuple
 
-from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
-from pyrqlite._transaction.local_copy import LocalCopy
-from pyrqlite._transaction.prediction import Effect, OwnRows
-from pyrqlite._transaction.version_names import (
+from pyrqlite._engine.transaction.local_copy import LocalCopy
+from pyrqlite._engine.transaction.prediction import Effect, OwnRows
+from pyrqlite._plan.regions import (
     ANYTHING,
     EVERYTHING,
     ONLY_SCHEMA,
@@ -23,6 +19,10 @@ from pyrqlite._transaction.version_names import (
     FindNames,
     Names,
 )
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite.errors import (
     DatabaseError,
     InvalidStatementError,

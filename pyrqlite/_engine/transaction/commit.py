@@ -7,16 +7,16 @@ from contextlib import suppress
 
 from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.dry_run import dry_run
-from pyrqlite._engine.locks import abandon_locks, release_locks
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
 from pyrqlite._engine.session import Session, send_query, send_repeatable
+from pyrqlite._engine.transaction import lock_queue, versions
+from pyrqlite._engine.transaction.locks import abandon_locks, release_locks
+from pyrqlite._engine.transaction.transaction import Log, Observation
 from pyrqlite._engine.write import check_all
+from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._plan.regions import SCHEMA
 from pyrqlite._protocol.messages import EXECUTE, Answer, Item, Result
-from pyrqlite._transaction import lock_queue, versions
-from pyrqlite._transaction.driver_tables import QUEUE
-from pyrqlite._transaction.log import Log, Observation
-from pyrqlite._transaction.version_names import SCHEMA
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError, ProgrammingError, SerializationError
 

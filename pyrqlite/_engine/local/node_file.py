@@ -28,14 +28,14 @@ from operator import attrgetter, gt
 from time import monotonic
 from typing import Any, TypeVar
 
+from pyrqlite._engine.transaction import versions
 from pyrqlite._forks import with_lock
-from pyrqlite._protocol.columns import EXACT, known_columns
+from pyrqlite._plan.columns import EXACT, known_columns
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Names
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._sql.tokens import TokenKind
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, Names
 from pyrqlite.errors import InterfaceError
 
 T = TypeVar("T")

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from pyrqlite._protocol.columns import EXACT, split_alias, with_long_reals
+from pyrqlite._plan.columns import EXACT, split_alias, with_long_reals
+from pyrqlite._plan.packed_read import unpack_rows
 from pyrqlite._protocol.messages import Rows
-from pyrqlite._protocol.packed_read import unpack_rows
 from pyrqlite._sql.dml import parse_insert, target
 from pyrqlite._sql.identifiers import fold, is_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table

@@ -5,9 +5,9 @@ from __future__ import annotations
 from time import monotonic
 from typing import Any
 
+from pyrqlite._engine.local import node_file
+from pyrqlite._engine.local.node_file import NodeFile
 from pyrqlite._forks import with_lock
-from pyrqlite._local import node_file
-from pyrqlite._local.node_file import NodeFile
 
 # For so long the file may lack what other clients have written.
 CLOCK_SECONDS = 1.0

@@ -10,27 +10,27 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from pyrqlite._determinism.calls import calls_in
-from pyrqlite._determinism.defaults import query_with_random_default
 from pyrqlite._engine.dry_run import run_after_writes
-from pyrqlite._engine.locks import lock
 from pyrqlite._engine.prepare import Prepared, prepare
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.session import CallOptions, Outcome, Session
-from pyrqlite._engine.transaction_write import write_in
-from pyrqlite._protocol.columns import HEX, with_long_reals
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
+from pyrqlite._engine.transaction.locks import lock
+from pyrqlite._engine.transaction.transaction import Isolation, Log, Observation, ObservedRows
+from pyrqlite._engine.transaction.write import write_in
+from pyrqlite._plan.columns import HEX, with_long_reals
+from pyrqlite._plan.determinism.calls import calls_in
+from pyrqlite._plan.determinism.defaults import query_with_random_default
+from pyrqlite._plan.packed_read import columns_query, unpack_columns
+from pyrqlite._plan.regions import ANYTHING, ONLY_SCHEMA, FindNames, names_of
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._protocol.packed_read import columns_query, unpack_columns
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, sees_writes, shows_schema
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, cached, parse
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.lock_queue import WHOLE_DATABASE
-from pyrqlite._transaction.log import Isolation, Log, Observation, ObservedRows
-from pyrqlite._transaction.version_names import ANYTHING, ONLY_SCHEMA, FindNames, names_of
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 

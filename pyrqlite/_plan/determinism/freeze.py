@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from pyrqlite._determinism.calls import calls_in
+from pyrqlite._plan.determinism.calls import calls_in
 from pyrqlite._sql.functions import (
     CURRENT,
     EXTENSIONS,

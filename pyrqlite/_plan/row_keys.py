@@ -15,6 +15,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.dml import Insert, parse_insert
 from pyrqlite._sql.identifiers import fold
@@ -23,7 +24,6 @@ from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.tokens import TokenKind, quote_name, quote_text
-from pyrqlite._transaction.driver_tables import ROW_KEYS
 
 _SECONDS = 1.0
 _MOST_KEYS = 1000

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Any
 
-from pyrqlite._protocol.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns, with_long_reals
+from pyrqlite._plan.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns, with_long_reals
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
 from pyrqlite._sql.statement import Query, Statement

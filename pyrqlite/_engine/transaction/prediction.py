@@ -10,14 +10,7 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import Any, NamedTuple
 
-from pyrqlite._protocol.messages import Item, item
-from pyrqlite._sql.dml import parse_insert
-from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
-from pyrqlite._sql.select import split_commas
-from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import Token, quote_name
-from pyrqlite._transaction.clauses import (
+from pyrqlite._plan.clauses import (
     Cells,
     Clauses,
     Operand,
@@ -25,7 +18,14 @@ from pyrqlite._transaction.clauses import (
     has_query,
     shows_rowid,
 )
-from pyrqlite._transaction.version_names import EVERYTHING
+from pyrqlite._plan.regions import EVERYTHING
+from pyrqlite._protocol.messages import Item, item
+from pyrqlite._sql.dml import parse_insert
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
+from pyrqlite._sql.select import split_commas
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.tokens import Token, quote_name
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.

@@ -6,14 +6,18 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pyrqlite._engine.commit import check_consistent
 from pyrqlite._engine.dry_run import run_after_writes
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, detect_taken_key, give_keys
-from pyrqlite._engine.locks import release_locks
 from pyrqlite._engine.prepare import Prepared, prepare, prepare_rows
-from pyrqlite._engine.savepoints import rollback
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.commit import check_consistent
+from pyrqlite._engine.transaction.control import rollback
+from pyrqlite._engine.transaction.local_copy import LocalCopy, names_in_copy
+from pyrqlite._engine.transaction.locks import release_locks
+from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
+from pyrqlite._engine.transaction.transaction import Log, ObservedRows, Write
 from pyrqlite._engine.write import (
     counts,
     listed_items,
@@ -22,19 +26,15 @@ from pyrqlite._engine.write import (
     returned,
     returning_text,
 )
+from pyrqlite._plan.regions import EVERYTHING, names_of
+from pyrqlite._plan.returning import makes_key, makes_rowid, pack_returning
+from pyrqlite._plan.row_keys import unkeyed_insert
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._protocol.returning import makes_key, makes_rowid, pack_returning
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Statement, StatementKind, cached
-from pyrqlite._transaction import versions
-from pyrqlite._transaction.local_copy import LocalCopy, names_in_copy
-from pyrqlite._transaction.log import Log, ObservedRows, Write
-from pyrqlite._transaction.prediction import effect_of, is_certain, predict, predict_many
-from pyrqlite._transaction.row_keys import unkeyed_insert
-from pyrqlite._transaction.version_names import EVERYTHING, names_of
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
 

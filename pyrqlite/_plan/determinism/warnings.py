@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from pyrqlite._determinism.defaults import omitted_defaults, replaces_null
+from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._sql.ddl import Tokens, read_table
 from pyrqlite._sql.dml import Insert, assignments, parse_insert, target
 from pyrqlite._sql.functions import Source, find_calls, sources_of

@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._transaction.driver_tables import QUEUE
 
 WHOLE_DATABASE = "*"
 _MOST_FIRST = 1000

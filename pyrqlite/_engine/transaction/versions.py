@@ -16,9 +16,9 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA
 from pyrqlite._protocol.messages import Item, Result, dumps, item
-from pyrqlite._transaction.driver_tables import VERSIONS
-from pyrqlite._transaction.version_names import ANYTHING, EVERYTHING, SCHEMA
 
 # Two names that stand for no part of the database: the clock's, and that of a hold.
 _CLOCK_NAME, _HOLD_NAME = ANYTHING, "="

@@ -8,7 +8,7 @@ So the driver adds a test, and `freeze` puts the client's time into it:
 
 from __future__ import annotations
 
-from pyrqlite._determinism.calls import Places
+from pyrqlite._plan.determinism.calls import Places
 from pyrqlite._sql.functions import (
     Meaning,
     find_all_calls,

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TypeVar
 
-from pyrqlite._engine.commit import commit
-from pyrqlite._engine.locks import abandon_locks, lock, release_locks
 from pyrqlite._engine.session import Outcome, Session
+from pyrqlite._engine.transaction.commit import commit
+from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE, named_lock
+from pyrqlite._engine.transaction.locks import abandon_locks, lock, release_locks
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._sql.identifiers import is_name
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.tokens import Token
-from pyrqlite._transaction.lock_queue import WHOLE_DATABASE, named_lock
-from pyrqlite._transaction.log import Log
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     Error,

@@ -1,4 +1,4 @@
-"""Locks of transactions: wait for one, and release it. `_transaction/lock_queue.py` has the queue."""
+"""Locks of transactions: wait for one, and release it. `_engine/transaction/lock_queue.py` has the queue."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable
+from pyrqlite._engine.transaction import lock_queue
+from pyrqlite._engine.transaction.transaction import Isolation, Log
+from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import REQUEST, Item, Result
-from pyrqlite._transaction import lock_queue
-from pyrqlite._transaction.driver_tables import QUEUE
-from pyrqlite._transaction.log import Isolation, Log
 from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 

@@ -1,0 +1,1 @@
+"""Serializable transactions: what they observe, their locks, and what their commits validate."""
