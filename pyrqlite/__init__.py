@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 # Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
-    from pyrqlite._sql.identifiers import fold
+    from pyrqlite._sql.identifiers import fold, quote_name
     from pyrqlite._sql.schema import INTERNAL_PREFIX
-    from pyrqlite._sql.tokens import quote_name
     from pyrqlite.connection import Connection, connect, run_transaction
     from pyrqlite.cursor import Cursor
     from pyrqlite.errors import (
@@ -125,7 +124,6 @@ _MODULES = (
     "_cluster.retry_policies",
     "_sql.identifiers",
     "_sql.schema",
-    "_sql.tokens",
 )
 
 if not TYPE_CHECKING:  # else type checkers would accept every name

@@ -10,10 +10,9 @@ from collections.abc import Callable
 
 from pyrqlite._engine.session import Session
 from pyrqlite._plan.footprint import written_by_foreign_keys
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import quote_name
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError
 

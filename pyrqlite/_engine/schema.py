@@ -9,8 +9,8 @@ from pyrqlite._engine.session import Session, send_query
 from pyrqlite._engine.transaction.versions import CLOCK
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import Item, Result, first_error
+from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
-from pyrqlite._sql.tokens import quote_name
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 

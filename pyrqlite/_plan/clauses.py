@@ -88,7 +88,7 @@ class Clauses:
         if len({*columns}) < len(columns) or any(map(self._table.is_rowid, columns)):
             return None
         defaults = {
-            fold(column.name): self._operand(significant(column.default or "NULL"))
+            fold(column.name): self._operand(significant(column.default_sql or "NULL"))
             for column in self._table.insertable
         }
         if self._table.rowid_column is not None:  # SQLite ignores its DEFAULT

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from pyrqlite._sql.identifiers import ends_operand, fold, is_name
+from pyrqlite._sql.identifiers import ends_operand, fold, is_name, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.select import cores, split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, cached, closing
-from pyrqlite._sql.tokens import Token, TokenKind, quote_name
+from pyrqlite._sql.tokens import Token, TokenKind
 
 # SQL for a value inside a JSON array; `{0}` is the value.
 #

@@ -11,11 +11,10 @@ from pyrqlite._plan.columns import EXACT, split_alias, with_long_reals
 from pyrqlite._plan.packed_read import unpack_rows
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql.dml import parse_insert, target
-from pyrqlite._sql.identifiers import fold, is_name
+from pyrqlite._sql.identifiers import fold, is_name, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.tokens import quote_name
 from pyrqlite.errors import NotSupportedError
 
 _MOST_ARGUMENTS = 100  # of a function in SQLite

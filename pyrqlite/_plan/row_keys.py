@@ -18,12 +18,12 @@ from pyrqlite._forks import with_lock
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.dml import Insert, parse_insert
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.tokens import TokenKind, quote_name, quote_text
+from pyrqlite._sql.tokens import TokenKind
 
 _SECONDS = 1.0
 _MOST_KEYS = 1000

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, closing
-from pyrqlite._sql.tokens import Token, quote_text, significant
+from pyrqlite._sql.tokens import Token, significant
 
 Tokens = Sequence[Token]
 

@@ -16,6 +16,16 @@ def fold(name: str) -> str:
     return _UPPER.sub(lambda match: match.group().lower(), name)
 
 
+def quote_name(name: str) -> str:
+    """Return `name` as a quoted SQL identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def quote_text(text: str) -> str:
+    """Return `text` as an SQL string literal. SQL text cannot contain a NUL: the caller binds such values."""
+    return "'" + text.replace("'", "''") + "'"
+
+
 def words(text: str) -> frozenset[str]:
     """Return the words of `text` as a set."""
     return frozenset(text.split())

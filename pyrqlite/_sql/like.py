@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.identifiers import quote_text, words
 from pyrqlite._sql.select import keyword_at
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind, cached, closing, parse
-from pyrqlite._sql.tokens import Token, TokenKind, quote_text
+from pyrqlite._sql.tokens import Token, TokenKind
 from pyrqlite.errors import NotSupportedError
 
 # What binds stronger than LIKE.

@@ -6,7 +6,7 @@ import itertools
 import math
 from fractions import Fraction
 
-from pyrqlite._sql.tokens import quote_text
+from pyrqlite._sql.identifiers import quote_text
 
 _SCALE = 1 << 62
 

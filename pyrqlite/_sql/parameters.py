@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.tokens import Token, TokenKind
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
 from pyrqlite.types import AS_THEY_ARE, Value
@@ -19,21 +21,28 @@ _BLOB_LOOKALIKE = re.compile(r"\s*[xX]'(?:[0-9a-fA-F]{2})*'\s*")
 _INT_MIN, _INT_MAX = -(2**63), 2**63 - 1
 
 
+class Placeholder(NamedTuple):
+    """One placeholder in the text of a statement. It is known even if the grammar does not know the statement."""
+
+    number: int  # as SQLite numbers it, from 1
+    text: str  # as it was written
+    start: int
+    stop: int
+
+
 class Placeholders:
-    """The placeholders of one statement, numbered as SQLite numbers them.
+    """The placeholders of one statement, numbered as SQLite numbers them. `written` has the start and text of each."""
 
-    `count` is how many values SQLite wants; `names[i]` is the name of number i+1 without its prefix, or None.
-    """
+    all: list[Placeholder]  # in the order of the text
+    count: int  # how many values SQLite wants
+    names: tuple[str | None, ...]  # of each value, without the prefix
 
-    def __init__(self, tokens: Sequence[Token]) -> None:
+    def __init__(self, written: Iterable[tuple[int, str]]) -> None:
         numbers: dict[str, int] = {}
         self.count = 0
-        self.occurrences: list[tuple[int, Token]] = []
+        self.all = []
         named: dict[int, str] = {}
-        for token in tokens:
-            if token.kind is not TokenKind.PARAMETER:
-                continue
-            text = token.text
+        for start, text in written:
             if text == "?":
                 number = self.count + 1
             elif text[0] == "?":
@@ -45,15 +54,20 @@ class Placeholders:
                 number = numbers.setdefault(text, self.count + 1)
                 named.setdefault(number, text[1:])
             self.count = max(self.count, number)
-            self.occurrences.append((number, token))
+            self.all.append(Placeholder(number, text, start, start + len(text)))
         self.names = tuple(named.get(number) for number in range(1, self.count + 1))
         self.has_names = bool(named)
-        texts = [token.text for _, token in self.occurrences]
+        texts = [each.text for each in self.all]
         self._is_positional = all(text[0] == "?" for text in texts)
         # As PEP 249 has them: `:1`, `:2`.
         self._is_numeric = not self._is_positional and all(
             text.isascii() and text[1:].isdecimal() for text in texts
         )
+
+    @property
+    def occurrences(self) -> list[tuple[int, Token]]:
+        """The same as `all`, for the code that still scans tokens."""
+        return [(n, Token(TokenKind.PARAMETER, text, start)) for n, text, start, _ in self.all]
 
     def arrange(self, parameters: Parameters | None) -> Sequence[object]:
         """Return the values in the order of their numbers. Raises ProgrammingError if they do not fit."""
@@ -199,12 +213,9 @@ def apply_templates(text: str, placeholders: Placeholders, templates: Mapping[in
     """Return `text` with the placeholders of these numbers rewritten."""
     if not templates:
         return text
-    pieces: list[str] = []
-    end = 0
-    for number, token in placeholders.occurrences:
-        template = templates.get(number)
-        if template is not None:
-            pieces += (text[end : token.start], template.format(token.text))
-            end = token.end
-    pieces.append(text[end:])
-    return "".join(pieces)
+    edits = [
+        Edit(each.start, each.stop, templates[each.number].format(each.text))
+        for each in placeholders.all
+        if each.number in templates
+    ]
+    return splice(text, edits)

@@ -9,9 +9,11 @@ from functools import cached_property, wraps
 from itertools import pairwise
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from pyrqlite._sql import tree
 from pyrqlite._sql.ddl import TableText, TriggerText, read_table, read_trigger
 from pyrqlite._sql.dml import target
 from pyrqlite._sql.functions import Source, sources_of
+from pyrqlite._sql.grammar.statements import parse_default, parse_definition
 from pyrqlite._sql.identifiers import fold, is_name
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.tokens import Token, significant
@@ -67,16 +69,19 @@ def reachable(start: Iterable[T], neighbours: Callable[[T], Iterable[T]]) -> lis
 
 @dataclass(frozen=True)
 class Column:
-    """A column of an ordinary table. `default` is the text of its DEFAULT, without parentheses around
-    it; `primary_key` its place in the primary key, from 1, or 0; `hidden` is 0, or 2 and 3 for
-    virtual and stored generated columns."""
+    """A column of an ordinary table."""
 
     name: str
     declared_type: str
     not_null: bool
-    default: str | None
-    primary_key: int
-    hidden: int
+    default_sql: str | None  # the text of its DEFAULT, without parentheses around it
+    primary_key: int  # its place in the primary key, from 1; else 0
+    hidden: int  # 2 for a virtual generated column, 3 for a stored one; else 0
+
+    @cached_property
+    def default(self) -> tree.Expression | tree.Unknown | None:
+        """The tree of `default_sql`."""
+        return None if self.default_sql is None else parse_default(self.default_sql)
 
     @property
     def generated(self) -> bool:
@@ -91,7 +96,7 @@ class Column:
     @cached_property
     def default_source(self) -> Source:
         """What its DEFAULT reads beside constants."""
-        return sources_of(self.default) if self.default is not None else Source.NONE
+        return sources_of(self.default_sql) if self.default_sql is not None else Source.NONE
 
 
 @dataclass(frozen=True)
@@ -106,6 +111,11 @@ class Index:
     columns: tuple[str | None, ...]
     collations: tuple[str, ...]
     sql: str
+
+    @cached_property
+    def definition(self) -> tree.CreateIndex | tree.Unknown | None:
+        """The tree of `sql`; None for the index of a constraint."""
+        return parse_definition(self.sql, tree.CreateIndex) if self.sql else None
 
     @cached_property
     def words(self) -> frozenset[str]:
@@ -132,6 +142,11 @@ class Trigger:
     sql: str
 
     @cached_property
+    def definition(self) -> tree.CreateTrigger | tree.Unknown:
+        """The tree of `sql`."""
+        return parse_definition(self.sql, tree.CreateTrigger)
+
+    @cached_property
     def text(self) -> TriggerText:
         """What its text says."""
         return read_trigger(self.sql)
@@ -148,6 +163,11 @@ class View:
 
     name: str
     sql: str
+
+    @cached_property
+    def definition(self) -> tree.CreateView | tree.Unknown:
+        """The tree of `sql`."""
+        return parse_definition(self.sql, tree.CreateView)
 
     @cached_property
     def tokens(self) -> tuple[Token, ...]:
@@ -173,6 +193,13 @@ class Table:
     columns: tuple[Column, ...]
     indexes: tuple[Index, ...]
     triggers: tuple[Trigger, ...]
+
+    @cached_property
+    def definition(self) -> tree.CreateTable | tree.CreateVirtualTable | tree.Unknown:
+        """The tree of `sql`."""
+        if self.kind == "virtual":
+            return parse_definition(self.sql, tree.CreateVirtualTable)
+        return parse_definition(self.sql, tree.CreateTable)
 
     @cached_property
     def _columns(self) -> Mapping[str, Column]:

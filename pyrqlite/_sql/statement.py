@@ -11,7 +11,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from pyrqlite._sql.grammar.statements import parse_tokens
 from pyrqlite._sql.parameters import Placeholders, apply_templates, bind
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.tokens import Token, significant
+from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite._sql.tree import Node
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
@@ -78,7 +78,7 @@ class Statement:
     @cached_property
     def tree(self) -> Node:
         """Its syntax tree, with spans in `text`; `tree.Unknown` if the grammar does not know it."""
-        numbers = {token.start: number for number, token in self.placeholders.occurrences}
+        numbers = {each.start: each.number for each in self.placeholders.all}
         return parse_tokens(self.text, self.tokens, numbers)
 
     def text_of(self, node: Node) -> str:
@@ -103,9 +103,9 @@ class Statement:
     def numbered(self, start: int, stop: int) -> str:
         """Return a part of the text with a number after each `?`, so that it can be repeated."""
         numbers = [
-            Edit(token.start - start, token.end - start, f"?{number}")
-            for number, token in self.placeholders.occurrences
-            if start <= token.start < stop and token.text == "?"
+            Edit(each.start - start, each.stop - start, f"?{each.number}")
+            for each in self.placeholders.all
+            if start <= each.start < stop and each.text == "?"
         ]
         return splice(self.text[start:stop], numbers)
 
@@ -249,7 +249,9 @@ def parse_once(sql: str) -> Statement:
         and not locks
         and STATE_FUNCTIONS.isdisjoint(token.name.lower() for token in tokens)
     )
-    placeholders = Placeholders(tokens)
+    placeholders = Placeholders(
+        (token.start, token.text) for token in tokens if token.kind is TokenKind.PARAMETER
+    )
     return Statement(text, tokens, main, verb, kind, placeholders, returning, locks, is_stateless)
 
 

@@ -99,13 +99,3 @@ def unquote(text: str) -> str:
     if quote in "\"'`" and quote:
         return text[1:-1].replace(quote * 2, quote)
     return text
-
-
-def quote_name(name: str) -> str:
-    """Return `name` as a quoted SQL identifier."""
-    return '"' + name.replace('"', '""') + '"'
-
-
-def quote_text(text: str) -> str:
-    """Return `text` as an SQL string literal. SQL text cannot contain a NUL: the caller binds such values."""
-    return "'" + text.replace("'", "''") + "'"

@@ -7,10 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES
-from pyrqlite._sql.tokens import quote_name
 from pyrqlite.connection import Connection
 from pyrqlite.errors import ProgrammingError
 

@@ -12,11 +12,10 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.literals import real_literal, text_literal
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.script_file import with_if_not_exists, with_semicolon
-from pyrqlite._sql.tokens import quote_name, quote_text
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 
 # A virtual table may need the table or view that has its content. Triggers come after all rows, and in the order

@@ -15,10 +15,9 @@ from typing import Any, Self
 from pyrqlite._plan.footprint import hides_reads
 from pyrqlite._plan.regions import DEFINITION, EVERYTHING, Names
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import quote_text
 from pyrqlite.types import Value
 
 # IF NOT EXISTS may name a table that is there.

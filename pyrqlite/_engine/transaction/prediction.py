@@ -21,11 +21,11 @@ from pyrqlite._plan.clauses import (
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql.dml import parse_insert
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import Token, quote_name
+from pyrqlite._sql.tokens import Token
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.

@@ -6,9 +6,8 @@ During a write of the driver, which notes more exactly what it changes, a row of
 from __future__ import annotations
 
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.tokens import quote_name, quote_text
 
 BEGIN = (
     f"INSERT INTO {VERSIONS} VALUES ('driver', 1) ON CONFLICT (name) DO UPDATE SET n = excluded.n"

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 
 from pyrqlite._sql.dml import Insert, assignments, parse_insert, target
 from pyrqlite._sql.functions import Source
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, written_table
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.tokens import Token, TokenKind, quote_name, significant
+from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite.errors import NotSupportedError
 
 
@@ -65,7 +65,7 @@ def query_with_random_default(statement: Statement, schema: Schema | None) -> st
 
 def _default(column: Column) -> str:
     """Return the column's DEFAULT as an expression without comments."""
-    texts = [token.text for token in significant(column.default or "NULL")]
+    texts = [token.text for token in significant(column.default_sql or "NULL")]
     return texts[0] if len(texts) == 1 else f"({' '.join(texts)})"
 
 

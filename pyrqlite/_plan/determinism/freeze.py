@@ -23,12 +23,12 @@ from pyrqlite._sql.functions import (
     Source,
     SqlCall,
 )
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.parameters import Placeholders
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import Token, TokenKind, quote_name, quote_text
+from pyrqlite._sql.tokens import TokenKind
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 
@@ -162,7 +162,7 @@ def _keep_numbers(
         if token.start not in removed
     ]
     changed = sorted([*kept, *((start, "?", number) for start, number in added.items())])
-    found = Placeholders([Token(TokenKind.PARAMETER, text, start) for start, text, _ in changed])
+    found = Placeholders((start, text) for start, text, _ in changed)
     if [number for number, _ in found.occurrences] == [number for *_, number in changed]:
         return []
     return [Edit(start, start + len(text), f"?{number}") for start, text, number in kept]

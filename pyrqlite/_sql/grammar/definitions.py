@@ -129,12 +129,12 @@ class DefinitionRules(WriteRules):
             case "CHECK":
                 return tree.Check(self.enclosed(self.expression))
             case "DEFAULT":
-                return tree.Default(self._default())
+                return tree.Default(self.default_value())
             case "COLLATE":
                 return tree.Collation(self.name())
         return self._references([])
 
-    def _default(self) -> tree.Expression:
+    def default_value(self) -> tree.Expression:
         first, is_boolean = self.position, self.peek() in ("TRUE", "FALSE")
         if self.peek() in ("CAST", "RAISE"):  # no expression can begin here, so they are names
             return self.span(first, tree.Literal(self.name().text))

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TypeVar
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.definitions import DefinitionRules
 from pyrqlite._sql.grammar.reader import UnknownSyntaxError
-from pyrqlite._sql.tokens import Token, TokenKind
+from pyrqlite._sql.tokens import Token, TokenKind, significant
+
+N = TypeVar("N", bound=tree.Node)
 
 
 def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int]) -> tree.Node:
@@ -22,6 +27,27 @@ def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int])
         return parser.unknown(str(error))
     except RecursionError:
         return parser.unknown("parser stack overflow")
+
+
+def parse_definition(sql: str, kind: type[N]) -> N | tree.Unknown:
+    """Return the tree of a text in `sqlite_schema`; `tree.Unknown` unless it is of this class."""
+    tokens = significant(sql)
+    # A stored placeholder has no value. Only old versions of SQLite have allowed one.
+    found = parse_tokens(sql, tokens, defaultdict(int))
+    if isinstance(found, kind):
+        return found
+    return Parser(sql, tokens, {}).unknown("malformed database schema")
+
+
+def parse_default(sql: str) -> tree.Expression | tree.Unknown:
+    """Return the tree of a DEFAULT as `PRAGMA table_info` gives it: without the parentheses around it."""
+    tokens = significant(sql)
+    parser = Parser(sql, tokens, defaultdict(int))
+    with suppress(UnknownSyntaxError, RecursionError):
+        found = parser.default_value() if len(tokens) == 1 else parser.expression()
+        if not parser.peek():
+            return found
+    return parser.unknown("malformed database schema")
 
 
 class Parser(DefinitionRules):

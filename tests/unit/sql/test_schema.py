@@ -76,7 +76,7 @@ def test_names_are_found_however_their_ascii_case(schema: Schema) -> None:
 
 def test_columns_are_as_defined(schema: Schema) -> None:
     plain = _table(schema, "plain")
-    assert [(c.name, c.declared_type, c.not_null, c.default) for c in plain.columns] == [
+    assert [(c.name, c.declared_type, c.not_null, c.default_sql) for c in plain.columns] == [
         ("id", "INTEGER", False, None),
         ("name", "TEXT", True, "'it''s'"),
         ('odd "name" x', "VARCHAR(10)", False, None),
@@ -293,5 +293,5 @@ def test_answers_are_json_texts() -> None:
         [[text]] = connection.execute(query)
         assert isinstance(text, str)
         json.loads(text)
-    default = _table(schema_of(connection), "a").columns[0].default
+    default = _table(schema_of(connection), "a").columns[0].default_sql
     assert default == "'\u00e9\"\\\n'"
