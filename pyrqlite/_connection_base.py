@@ -5,7 +5,6 @@ The methods that talk to the server are generators. `Connection` and `AsyncConne
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
@@ -18,12 +17,12 @@ from pyrqlite._engine.session import (
     ConnectionState,
     Outcome,
     Session,
-    Work,
     call_options,
     pending_writes,
 )
 from pyrqlite._engine.transaction.locks import abandon_locks
-from pyrqlite._engine.transaction.transaction import Isolation, Log
+from pyrqlite._engine.transaction.mode import Mode
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._forks import with_lock
 from pyrqlite._observer import observed
 from pyrqlite._transport.io import Flow
@@ -36,7 +35,7 @@ from pyrqlite.errors import (
     warn,
 )
 from pyrqlite.events import listeners
-from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, SQLITE3_LEVELS, Options, resolve
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, Options, resolve
 from pyrqlite.row import R, RowFactory
 
 if TYPE_CHECKING:
@@ -69,13 +68,16 @@ class BaseConnection(Generic[R]):
         self.row_factory: RowFactory[R] | None = options.row_factory
         # How statements are sent unless a cursor or a call says otherwise.
         self.defaults = call_options(self.options)
-        self._work = _work(self.options)
+        # The mode while there is no session.
+        self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._session: Session | None = self._new_session()
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> Session:
         database = self._acquire()
-        return Session(database, database.cluster, self.options, ConnectionState(), self._work)
+        return Session(
+            database, database.cluster, self.options, ConnectionState(), self._saved_mode
+        )
 
     def _acquire(self) -> Database:
         """Return the database, with a transport to its nodes."""
@@ -89,7 +91,15 @@ class BaseConnection(Generic[R]):
     @property
     def in_transaction(self) -> bool:
         """Whether a transaction is open: begun, or with statements that wait for a commit."""
-        return self._work.log is not None and self._work.log.is_open
+        return self._transaction is not None and self._transaction.is_open
+
+    @property
+    def _transaction(self) -> Log | None:
+        return None if self._session is None else self._session.transaction
+
+    @property
+    def _mode(self) -> Mode:
+        return self._saved_mode if self._session is None else self._session.mode
 
     @property
     def isolation_level(self) -> str | None:
@@ -97,26 +107,22 @@ class BaseConnection(Generic[R]):
 
         It can be set between transactions.
         """
-        if self._work.like_sqlite3:
-            return self._work.level
-        return "AUTOCOMMIT" if self._work.autocommit else self._work.isolation.value
+        return self._mode.isolation_level
 
     @isolation_level.setter
     def isolation_level(self, name: str | None) -> None:
         self._set_isolation_level(name)
 
     def _set_isolation_level(self, name: str | None) -> None:
-        work = _work(dataclasses.replace(self.options, isolation_level=name, autocommit=False))
-        if self.in_transaction and not (work.like_sqlite3 and self._work.like_sqlite3):
+        mode = Mode.of(name)
+        if self.in_transaction and not (mode.like_sqlite3 and self._mode.like_sqlite3):
             raise ProgrammingError("commit or roll back before another isolation level is set")
-        self._work.autocommit, self._work.isolation = work.autocommit, work.isolation
-        self._work.like_sqlite3, self._work.level = work.like_sqlite3, work.level
+        self.session.mode = mode
         if not self.in_transaction:
-            self._work.drop()
+            self.session.drop()
 
     def _autocommit(self) -> int:
-        work = self._work
-        return LEGACY_TRANSACTION_CONTROL if work.like_sqlite3 else work.autocommit
+        return LEGACY_TRANSACTION_CONTROL if self._mode.like_sqlite3 else self._mode.autocommit
 
     def cursor(
         self,
@@ -148,7 +154,7 @@ class BaseConnection(Generic[R]):
         If a write was interrupted before, its outcome is found out first. The flow ends with the deadline.
         """
         pending_writes.set(())
-        if session.work.interrupted_writes:
+        if session.interrupted_writes:
             flow = resolve_interrupted_writes(session, flow)
         deadline = session.options.deadline
         if deadline is not None:
@@ -159,8 +165,8 @@ class BaseConnection(Generic[R]):
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""
         writes = pending_writes.get()
         if writes and self._session is not None:
-            self._work.interrupted_writes = list(
-                dict.fromkeys((*self._work.interrupted_writes, *writes))
+            self._session.interrupted_writes = list(
+                dict.fromkeys((*self._session.interrupted_writes, *writes))
             )
             self._session.database.expire_schema()  # it may have been DDL
             self._session.database.note_write(None)
@@ -178,14 +184,16 @@ class BaseConnection(Generic[R]):
         if session is None:
             return None
         end_watches(session)
-        if self._work.log is not None:
-            self._warn_of_loss(self._work.log)
-            abandon_locks(session, self._work.log)
-        self._work.drop()
+        self._saved_mode = session.mode
+        if session.transaction is not None:
+            if not session.has_ended_transaction:
+                self._warn_of_loss(session.transaction)
+            abandon_locks(session, session.transaction)
+        session.drop()
         return session
 
     def _warn_of_loss(self, log: Log) -> None:
-        if log.writes and not self._work.ended and log.failed is None:
+        if log.writes and log.failed is None:
             warn(
                 f"a connection was closed, and {len(log.writes)} writes that were not committed are lost: "
                 "call commit(), or connect with autocommit=True",
@@ -194,7 +202,7 @@ class BaseConnection(Generic[R]):
 
     def _leave_writes_to_parent(self) -> None:
         """Prevent that a forked process commits what its parent commits too."""
-        log = self._work.log
+        log = self._transaction
         if log is not None and log.writes:
             log.failed = OperationalError(
                 "this transaction was open at the fork, and belongs to the parent process; this process has "
@@ -203,25 +211,3 @@ class BaseConnection(Generic[R]):
 
     def __getstate__(self) -> None:
         raise InterfaceError("a connection cannot be pickled: open one in each process")
-
-
-def _work(options: Options) -> Work:
-    is_legacy = options.autocommit == LEGACY_TRANSACTION_CONTROL
-    name = options.isolation_level
-    if name is not None:
-        name = name.upper().replace("_", " ")
-        if is_legacy and name == "SERIALIZABLE":  # the default of another mode
-            name = ""
-    if name is None or name in SQLITE3_LEVELS:
-        work = Work(False, Isolation.SERIALIZABLE, level=name)
-        work.set_autocommit(options.autocommit or LEGACY_TRANSACTION_CONTROL)
-        return work
-    if name == "AUTOCOMMIT":
-        return Work(True, Isolation.SERIALIZABLE)
-    try:
-        return Work(bool(options.autocommit), Isolation(name))
-    except ValueError:
-        raise InterfaceError(
-            f"isolation_level {options.isolation_level!r} is not one of SERIALIZABLE, READ COMMITTED, AUTOCOMMIT, "
-            "nor of sqlite3: None, '', DEFERRED, IMMEDIATE, EXCLUSIVE"
-        ) from None

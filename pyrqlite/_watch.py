@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
 from time import monotonic
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -17,9 +16,9 @@ from weakref import WeakKeyDictionary
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import CallOptions, Outcome, Session, Work, send_statements
+from pyrqlite._engine.session import CallOptions, Outcome, Session, send_statements
 from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.transaction import Isolation
+from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, names_of
 from pyrqlite._protocol.messages import QUERY
@@ -43,7 +42,9 @@ class WatchedQuery:
         self, session: Session, options: CallOptions, notify: Callable[[], object]
     ) -> None:
         # It reads outside of the connection's transaction, at the leader or as late as the local file.
-        self.session = replace(session, work=Work(True, Isolation.SERIALIZABLE))
+        self.session = Session(
+            session.database, session.cluster, session.options, session.state, Mode(autocommit=True)
+        )
         self.names: frozenset[str] = frozenset()
         self._options = options.replace(level=None, freshness=None, freshness_strict=False)
         self.notify = notify

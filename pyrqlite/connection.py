@@ -74,7 +74,7 @@ class Connection(BaseConnection[R]):
         return acquire(self.options)
 
     def _set_isolation_level(self, name: str | None) -> None:
-        if name is None and self._work.like_sqlite3:
+        if name is None and self._mode.like_sqlite3:
             self.commit()  # as `sqlite3` does
         super()._set_isolation_level(name)
 
@@ -83,7 +83,7 @@ class Connection(BaseConnection[R]):
         session = self.session
         flow = self._with_recovery(session, flow)
         try:
-            if session.work.autocommit and session.work.log is None:
+            if session.mode.autocommit and session.transaction is None:
                 return run(flow, session.cluster.transport.send)
             with self._lock:
                 return run(flow, session.cluster.transport.send)
@@ -176,9 +176,9 @@ class Connection(BaseConnection[R]):
     @autocommit.setter
     def autocommit(self, value: int) -> None:
         with self._lock:
-            if value > 0 and not self._work.autocommit:
+            if value > 0 and not self._mode.autocommit:
                 self.commit()
-            self._work.set_autocommit(value)
+            self.session.mode = self._mode.with_autocommit(value)
 
     def lock(self, name: str) -> None:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.

@@ -20,7 +20,8 @@ from pyrqlite._engine.transaction.commit import commit
 from pyrqlite._engine.transaction.control import commit_open, control, finish
 from pyrqlite._engine.transaction.execute import execute_in, execute_many_in
 from pyrqlite._engine.transaction.locks import abandon_locks, in_turn, release_locks
-from pyrqlite._engine.transaction.transaction import Isolation, Log
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._engine.write import write, write_many, write_prepared, write_script
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
@@ -39,12 +40,11 @@ def execute(
     session: Session, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement."""
-    work = session.work
-    in_transaction = work.log is not None or work.is_always_open
+    in_transaction = session.transaction is not None or session.mode.is_always_open
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
         return _execute_with_state(session, statement, parameters, options)
-    log = work.open_log() if in_transaction else None
+    log = session.open_log() if in_transaction else None
     if log is not None:
         return execute_in(session, log, statement, parameters, options)
     query = statement.bind(statement.placeholders.arrange(parameters))
@@ -66,10 +66,10 @@ def _execute_with_state(
     if expects_no_actions(session, statement):
         yield from check_foreign_keys(session, statement)
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
-    was_open = session.work.log is not None
+    was_open = session.transaction is not None
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
-    begins = writes and not (session.work.like_sqlite3 and statement.main > 0)
-    log = session.work.open_log(writes=begins)
+    begins = writes and not (session.mode.like_sqlite3 and statement.main > 0)
+    log = session.open_log(writes=begins)
     if log is not None:
         flow = execute_in(session, log, statement, parameters, options)
         return (yield from (flow if was_open else _execute_first(session, log, flow)))
@@ -112,14 +112,13 @@ def _execute_first(session: Session, log: Log, flow: Flow[Outcome]) -> Flow[Outc
 
     A program that then creates the missing table does not expect that it has to commit this.
     """
-    work = session.work
     try:
         return (yield from flow)
     except (ProgrammingError, OperationalError) as error:
-        is_refused = work.level in ("IMMEDIATE", "EXCLUSIVE") and log.holder is None
-        if work.like_sqlite3 and (is_refused or isinstance(error, ProgrammingError)):
+        is_refused = session.mode.begins_with_lock and log.holder is None
+        if session.mode.like_sqlite3 and (is_refused or isinstance(error, ProgrammingError)):
             abandon_locks(session, log)
-            work.drop()
+            session.drop()
             yield from release_locks(session)
         raise
 
@@ -158,8 +157,8 @@ def execute_many(
         statement = yield from apply_settings(session, statement)
     if expects_no_actions(session, statement):
         yield from check_foreign_keys(session, statement)
-    was_open = session.work.log is not None
-    log = session.work.open_log()
+    was_open = session.transaction is not None
+    log = session.open_log()
     if log is not None:
         flow = execute_many_in(session, log, statement, rows, options)
         return (yield from (flow if was_open else _execute_first(session, log, flow)))

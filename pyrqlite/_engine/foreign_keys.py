@@ -24,7 +24,7 @@ def expects_no_actions(session: Session, statement: Statement) -> bool:
     """
     wanted = session.state.foreign_keys
     if statement.verb == "DROP" and statement.find("TABLE") == 1:
-        return session.work.like_sqlite3 if wanted is None else not wanted
+        return session.mode.like_sqlite3 if wanted is None else not wanted
     return wanted is False and statement.kind is StatementKind.WRITE
 
 

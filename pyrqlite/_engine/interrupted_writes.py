@@ -18,10 +18,9 @@ def resolve_interrupted_writes(session: Session, flow: Flow[T]) -> Flow[T]:
     Raises OutcomeUnknownError instead of running `flow` if one was applied, or if that cannot be found out. It is
     raised once: the next call runs. A write with an idempotency key that was not applied never will be.
     """
-    work = session.work
-    writes = work.interrupted_writes
+    writes = session.interrupted_writes
     pending_writes.set(tuple(writes))
-    work.interrupted_writes = []
+    session.interrupted_writes = []
     applied = 0
     for key, timeout in writes:
         if key is None:

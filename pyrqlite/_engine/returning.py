@@ -54,7 +54,7 @@ def _explain(session: Session, prepared: Prepared, text: str) -> Flow[str | None
     """
     if prepared.schema is None:
         return None
-    log = session.work.log
+    log = session.transaction
     earlier = log.items if log is not None and log.changes_schema else ()
     found = yield from dry_run(session, [*earlier, item(f"EXPLAIN {text}", prepared.values)])
     result = found.results[-1]

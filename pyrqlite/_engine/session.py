@@ -18,7 +18,8 @@ from pyrqlite._cluster.send import (
     unknown_outcome,
 )
 from pyrqlite._engine.database import Database
-from pyrqlite._engine.transaction.transaction import Isolation, Log
+from pyrqlite._engine.transaction.mode import Mode
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import (
     EXECUTE,
@@ -31,7 +32,7 @@ from pyrqlite._protocol.messages import (
 )
 from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import InterfaceError, InternalError
-from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, LEVELS, Options, check_timeout, duration
+from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
 DEFAULT: Any = object()
 _LINEARIZABLE = "&level=linearizable"
@@ -150,59 +151,6 @@ class PendingWrite(NamedTuple):
 pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
 
 
-@dataclass
-class Work:
-    """The transaction of a connection; `log` is None if none is open.
-
-    With `autocommit` only BEGIN opens one. Else each statement does; or, if the connection is `like_sqlite3`, the
-    first write. Such a connection also waits for other writers. `level` is its isolation level for `sqlite3`.
-    `pipelines` counts the open pipeline blocks. If the last transaction `has_conflicted`, the next one reads at the
-    leader, and first locks the `contended_names`. `ended` says that one was ever committed or rolled back.
-    `interrupted_writes` are those whose outcome has not been reported yet.
-    """
-
-    autocommit: bool
-    isolation: Isolation
-    like_sqlite3: bool = False
-    level: str | None = ""
-    log: Log | None = None
-    pipelines: int = 0
-    has_conflicted: bool = False
-    contended_names: frozenset[str] = frozenset()
-    ended: bool = False
-    interrupted_writes: list[PendingWrite] = field(default_factory=list)
-
-    @property
-    def is_pipelined(self) -> bool:
-        """Whether a pipeline block is open, in which writes have no results."""
-        return self.pipelines > 0
-
-    def open_log(self, *, writes: bool = True) -> Log | None:
-        """Return the transaction that the next statement belongs to; None if the statement is applied at once.
-
-        `writes` says whether the statement writes rows.
-        """
-        if self.log is None and (self.is_always_open or (writes and not self.autocommit)):
-            self.log = Log(self.isolation, explicit=self.like_sqlite3)
-        return self.log
-
-    @property
-    def is_always_open(self) -> bool:
-        """Whether every statement belongs to a transaction."""
-        return not (self.autocommit or self.like_sqlite3)
-
-    def set_autocommit(self, value: int) -> None:
-        """Set the mode by one of the values that `sqlite3` has for `Connection.autocommit`."""
-        self.like_sqlite3 = value == LEGACY_TRANSACTION_CONTROL
-        self.autocommit = self.level is None if self.like_sqlite3 else bool(value)
-
-    def drop(self) -> None:
-        """Forget the open transaction, if there is one."""
-        if self.log is not None:
-            self.log.dropped = True
-        self.log = None
-
-
 @dataclass(slots=True)
 class Session:
     """What a connection works with: the shared database, its options, and its own state."""
@@ -211,7 +159,37 @@ class Session:
     cluster: Cluster
     options: Options
     state: ConnectionState
-    work: Work
+    mode: Mode
+    # None between transactions.
+    transaction: Log | None = None
+    # How many pipeline blocks are open.
+    pipelines: int = 0
+    # The last transaction had a conflict. The next one reads at the leader and predicts nothing.
+    has_conflicted: bool = False
+    # What other clients compete for. The next transaction locks it first.
+    contended_names: frozenset[str] = frozenset()
+    # The program has called commit() or rollback(), so it knows that writes need a commit.
+    has_ended_transaction: bool = False
+    # The writes of interrupted calls, whose outcome has not been reported yet.
+    interrupted_writes: list[PendingWrite] = field(default_factory=list)
+
+    @property
+    def is_pipelined(self) -> bool:
+        """Whether a pipeline block is open, in which writes have no results."""
+        return self.pipelines > 0
+
+    def open_log(self, *, writes: bool = True) -> Log | None:
+        """Return the transaction that the next statement belongs to; None if the statement is applied at once."""
+        mode = self.mode
+        if self.transaction is None and (mode.is_always_open or (writes and not mode.autocommit)):
+            self.transaction = Log(mode.isolation, explicit=mode.like_sqlite3)
+        return self.transaction
+
+    def drop(self) -> None:
+        """Forget the open transaction, if there is one."""
+        if self.transaction is not None:
+            self.transaction.dropped = True
+        self.transaction = None
 
 
 def send_statements(

@@ -99,7 +99,7 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
 
 def check_foreign_keys(session: Session, statement: Statement) -> Flow[None]:
     """Raise NotSupportedError if foreign keys may change rows. This is for programs that have them off."""
-    log = session.work.log
+    log = session.transaction
     if statement.verb == "DROP" and (log is None or not (log.writes or log.observations)):
         session.database.expire_schema()  # another client may have added a table
     schema = yield from current_schema(session)
@@ -112,10 +112,10 @@ def check_foreign_keys(session: Session, statement: Statement) -> Flow[None]:
 
 def _is_true(session: Session, sql: str) -> Flow[bool]:
     query, options = parse(sql), CallOptions()
-    if session.work.log is None:
+    if session.transaction is None:
         found = yield from read_plain(session, Query(query, query, ()), options)
     else:
-        found = yield from execute_in(session, session.work.log, query, None, options)
+        found = yield from execute_in(session, session.transaction, query, None, options)
     return bool(found.rows[0][0])
 
 

@@ -95,7 +95,7 @@ class AsyncConnection(BaseConnection[R]):
         """Run one of the driver's flows."""
         flow = self._with_recovery(self.session, flow)
         self._check_loop()
-        alone = not self._work.autocommit or self._work.log is not None
+        alone = not self._mode.autocommit or self._transaction is not None
         if self._alone or (alone and self._running):
             raise ProgrammingError(
                 "another task is using this connection, and a transaction belongs to one task: open a connection "
@@ -216,15 +216,15 @@ class AsyncConnection(BaseConnection[R]):
             raise ProgrammingError(
                 "a transaction is open: await set_autocommit(True), which commits it"
             )
-        self._work.set_autocommit(value)
+        self.session.mode = self._mode.with_autocommit(value)
         if value > 0:
-            self._work.drop()
+            self.session.drop()
 
     async def set_autocommit(self, value: int) -> None:
         """Set whether each statement is applied at once. True commits an open transaction."""
-        if value > 0 and not self._work.autocommit:
+        if value > 0 and not self._mode.autocommit:
             await self.commit()
-        self._work.set_autocommit(value)
+        self.session.mode = self._mode.with_autocommit(value)
 
     def transaction(self) -> AbstractAsyncContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.

@@ -370,10 +370,10 @@ class TestCommits:
     def written(self, *replies: Answering) -> None:
         nodes = Nodes(Reply(401), *replies)  # the first one is asked for the schema
         made = prepared()
-        made.work.autocommit = False
-        made.work.pipelines = 1
+        made.mode = made.mode.with_autocommit(False)
+        made.pipelines = 1
         nodes.run(execute(made, "CREATE TABLE u (a)", None, call_options(made.options)))
-        made.work.pipelines = 0
+        made.pipelines = 0
         nodes.play(commit_open(made))
 
     def test_lost_and_found(self) -> None:

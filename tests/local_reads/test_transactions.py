@@ -66,7 +66,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
     query(local, join)
     other.execute("UPDATE line SET n = 1 WHERE id = 1")
     local.execute("INSERT INTO line VALUES (101, 1, 0)")
-    log = local.session.work.log
+    log = local.session.transaction
     assert log is not None
     assert log.observations[0].times is not None, sent.paths
     local.commit()
@@ -77,13 +77,13 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local.execute("UPDATE t SET name = 'c' WHERE id = 2")
         with pytest.raises(SerializationError):
             local.commit()
-        local.session.work.has_conflicted = False  # else the leader is asked
+        local.session.has_conflicted = False  # else the leader is asked
 
 
 def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) -> None:
     """The clock of the file is as late as the leader's, but the name of the row is older in it."""
     assert query(local, BY_KEY, 1) == [("a",)]
-    log = local.session.work.log
+    log = local.session.transaction
     assert log is not None
     [seen] = log.observations
     assert seen.times is not None

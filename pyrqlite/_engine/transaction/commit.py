@@ -73,7 +73,7 @@ def commit(session: Session, log: Log) -> Flow[None]:
         or others_wait
     ):
         # A client that never conflicts takes no lock, and would always be faster than those that wait for one.
-        session.work.contended_names = shared
+        session.contended_names = shared
     if log.changes_schema:
         session.database.expire_schema()
 

@@ -18,7 +18,8 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.locks import lock
-from pyrqlite._engine.transaction.transaction import Isolation, Log, Observation, ObservedRows
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.transaction import Log, Observation, ObservedRows
 from pyrqlite._engine.transaction.write import write_in
 from pyrqlite._plan.columns import HEX, with_long_reals
 from pyrqlite._plan.determinism.calls import calls_in
@@ -103,13 +104,12 @@ def _lock_first(session: Session, log: Log, statement: Statement) -> Flow[None]:
     Writers wait for each other if the connection is like one of `sqlite3`. Others lock what the last transaction
     had a conflict about, unless the application locks something: a transaction has one lock.
     """
-    work = session.work
-    if work.like_sqlite3:
+    if session.mode.like_sqlite3:
         writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
-        if writes or statement.locks or work.has_conflicted:
+        if writes or statement.locks or session.has_conflicted:
             yield from lock(session, log, frozenset({WHOLE_DATABASE}))
-    elif work.contended_names and not log.observations and not log.writes:
-        names, work.contended_names = work.contended_names, frozenset()
+    elif session.contended_names and not log.observations and not log.writes:
+        names, session.contended_names = session.contended_names, frozenset()
         if not statement.locks:
             yield from lock(session, log, names)
 
@@ -212,7 +212,7 @@ def _read_stored(
     snapshot: Snapshot,
 ) -> Flow[Outcome]:
     """Run a query without the writes of the transaction."""
-    if session.work.has_conflicted:  # a follower may be late, and cause the same conflict again
+    if session.has_conflicted:  # a follower may be late, and cause the same conflict again
         options = options.replace(level="strong", freshness=None, freshness_strict=False)
     try:
         return (yield from reader(session, query, options, snapshot))

@@ -11,7 +11,8 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import lock_queue
-from pyrqlite._engine.transaction.transaction import Isolation, Log
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import REQUEST, Item, Result
@@ -107,7 +108,7 @@ def in_turn(session: Session, flow: Flow[Outcome], unless: str | None = None) ->
 
     If the query `unless` is true, the write has nothing to do, and so does not wait.
     """
-    return _run_in_turn(session, flow, unless) if session.work.like_sqlite3 else flow
+    return _run_in_turn(session, flow, unless) if session.mode.like_sqlite3 else flow
 
 
 def _run_in_turn(session: Session, flow: Flow[Outcome], unless: str | None) -> Flow[Outcome]:

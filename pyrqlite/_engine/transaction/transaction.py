@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import enum
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
@@ -10,6 +9,7 @@ from time import monotonic
 from typing import Any, NamedTuple
 
 from pyrqlite._engine.transaction.local_copy import LocalCopy
+from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.prediction import Effect, OwnRows
 from pyrqlite._plan.regions import (
     ANYTHING,
@@ -45,13 +45,6 @@ _NOT_OF_THE_DATA = (
     "SQLITE_BUSY",
     "SQLITE_CORRUPT",
 )
-
-
-class Isolation(enum.Enum):
-    """The isolation levels of transactions."""
-
-    SERIALIZABLE = "SERIALIZABLE"
-    READ_COMMITTED = "READ COMMITTED"
 
 
 ObservedRows = Sequence[tuple[Any, ...]]

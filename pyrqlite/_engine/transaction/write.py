@@ -88,7 +88,7 @@ def _write(
     statement, [values] = keyed.statement, keyed.values
     has_keys = keyed.keys is not None
     prepared = yield from prepare(session, statement, values, options, schema, constant=True)
-    if not (session.work.is_pipelined or session.work.has_conflicted):
+    if not (session.is_pipelined or session.has_conflicted):
         outcome = _run_in_copy(session, log, prepared)
         if outcome is not None:
             return outcome
@@ -98,7 +98,7 @@ def _write(
         (),
         find_names,
         find_names(schema),
-        is_observed=not session.work.is_pipelined,
+        is_observed=not session.is_pipelined,
         changes_schema=statement.kind is StatementKind.DEFINITION,
         own_key=keyed.column,
         is_certain=is_certain(statement, schema, has_own_keys=has_keys),
@@ -106,7 +106,7 @@ def _write(
     if (
         write.is_observed
         and write.has_known_tables
-        and not (session.work.has_conflicted or log.changes_schema)
+        and not (session.has_conflicted or log.changes_schema)
     ):
         outcome = yield from _predict_write(session, log, write, prepared, has_keys)
         if outcome is not None:
@@ -158,7 +158,7 @@ def _give_keys(
 ) -> Flow[KeyedRows]:
     """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
     unchanged = KeyedRows(statement, rows)
-    if schema is None or session.work.is_pipelined or log.changes_schema:
+    if schema is None or session.is_pipelined or log.changes_schema:
         return unchanged
     insert = unkeyed_insert(statement, schema)
     if insert is None or not log.own.unknown_keys.isdisjoint(
@@ -325,7 +325,7 @@ def _write_many(
     prepared = prepare_rows(session, statement, rows, options, schema)
     items = packed_items(session, prepared) or listed_items(session, prepared)
     find_names = names_of_rows(prepared)
-    is_observed = not session.work.is_pipelined
+    is_observed = not session.is_pipelined
     write = Write(
         original,
         items,
@@ -335,7 +335,7 @@ def _write_many(
         own_key=own_key,
         is_certain=is_certain(statement, schema, has_own_keys=True),  # none of them is shown
     )
-    is_clear = is_observed and write.has_known_tables and not session.work.has_conflicted
+    is_clear = is_observed and write.has_known_tables and not session.has_conflicted
     if is_clear and keys is not None and schema is not None:
         sent = prepared.statement.placeholders.arrange_all(prepared.rows)
         write.effect = predict_many(prepared.statement, sent, schema, log.own, keys)

@@ -67,7 +67,7 @@ def commit_failure(made: Session, *replies: Answering) -> Error:
     with pytest.raises(Error) as caught:
         run(commit_open(made), nodes.send, nodes.slept.append)
     nodes.expect_all_used()
-    assert made.work.log is None
+    assert made.transaction is None
     return caught.value
 
 
@@ -103,15 +103,15 @@ class TestDryRun:
     def test_statement_that_fails_is_not_logged(self, made: Session) -> None:
         error = failure(made, UPDATE, applied({"error": "UNIQUE constraint failed: t.a"}))
         assert isinstance(error, IntegrityError)
-        assert made.work.log is not None
-        assert made.work.log.writes == []
+        assert made.transaction is not None
+        assert made.transaction.writes == []
 
     def test_statement_that_cannot_be_prepared_is_not_logged(self, made: Session) -> None:
         gone = applied({"error": "no such table: t"})
         error = failure(made, UPDATE, gone)
         assert "no such table" in str(error)
-        assert made.work.log is not None
-        assert made.work.log.writes == []
+        assert made.transaction is not None
+        assert made.transaction.writes == []
 
     def test_earlier_writes_that_fail_now_are_a_conflict(self, made: Session) -> None:
         do(made, UPDATE, TRIED)
@@ -137,7 +137,7 @@ class TestCommit:
         assert "&redirect" in sent.request.target
         assert not sent.request.kind.repeatable
         assert sent.own_statements == [UPDATE]
-        assert made.work.log is None
+        assert made.transaction is None
 
     def test_is_sent_again_if_what_is_newer_looks_the_same(self, made: Session) -> None:
         nodes = Nodes(NEWER, ROW, TRIED, applied(WROTE))
@@ -152,7 +152,7 @@ class TestCommit:
         error = commit_failure(made, NEWER, ROW, changed)
         assert isinstance(error, SerializationError)
         assert error.statement == UPDATE
-        assert made.work.has_conflicted
+        assert made.has_conflicted
 
     def test_names_that_are_newer_each_time(self, made: Session) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
@@ -182,7 +182,7 @@ class TestCommit:
         error = commit_failure(made, applied({"error": text}))
         assert isinstance(error, SerializationError)
         assert error.statement == UPDATE
-        assert made.work.has_conflicted
+        assert made.has_conflicted
 
     @pytest.mark.parametrize("place", [0, 1, 2])
     @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ class TestCommit:
             nodes.play(commit_open(made))
         assert type(caught.value) is OperationalError
         assert nodes.moves == 1  # other nodes may have applied it
-        assert not made.work.has_conflicted
+        assert not made.has_conflicted
 
     def test_deferred_constraint(self, made: Session) -> None:
         error = commit_failure(made, failed_request("FOREIGN KEY constraint failed"))
@@ -203,7 +203,7 @@ class TestCommit:
 
     def test_lost_answer(self, made: Session) -> None:
         assert isinstance(commit_failure(made, AnswerLost("reset")), OutcomeUnknownError)
-        assert not made.work.has_conflicted
+        assert not made.has_conflicted
 
     def test_too_few_results(self, made: Session) -> None:
         assert isinstance(commit_failure(made, results(WROTE)), DatabaseError)
@@ -228,23 +228,23 @@ class TestOthersWhoWait:
         assert "INSERT INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: Session) -> None:
-        made.work.log, made.work.contended_names = None, frozenset({"t:1"})
+        made.transaction, made.contended_names = None, frozenset({"t:1"})
         begin(made)
         select = "SELECT a FROM t WHERE id = 2 FOR UPDATE"
         rows = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(VERSIONS))
         nodes = do(made, select, NOBODY_FIRST, rows)
         assert "t:2" in nodes.sent[0].statements[0]
-        assert not made.work.contended_names
+        assert not made.contended_names
 
     def test_in_this_process(self, made: Session) -> None:
         made.database.locks.join(frozenset({"t:1"}), "another")
         Nodes(results(WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
-        assert "t:1" in made.work.contended_names
+        assert "t:1" in made.contended_names
 
     def test_nobody(self, made: Session) -> None:
         made.database.locks.join(frozenset({"t:2"}), "another")
         Nodes(results(WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
-        assert not made.work.contended_names
+        assert not made.contended_names
 
     @pytest.mark.parametrize(("times", "waits"), [(2, False), (3, True)])
     def test_who_had_to_look_again_often_waits_the_next_time(
@@ -253,7 +253,7 @@ class TestOthersWhoWait:
         newer = results(WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:schema'"})
         rounds: list[Answering] = [newer, ROW, TRIED] * times
         Nodes(*rounds, results(WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
-        assert bool(made.work.contended_names) is waits
+        assert bool(made.contended_names) is waits
 
     def test_queue_that_somebody_has_dropped(self, made: Session) -> None:
         gone = {"error": "no such table: _pyrqlite_queue"}
@@ -265,4 +265,4 @@ class TestOthersWhoWait:
 def test_nothing_is_sent_for_nothing(made: Session) -> None:
     nodes = Nodes()
     nodes.play(commit_open(made))
-    assert (nodes.sent, made.work.log) == ([], None)
+    assert (nodes.sent, made.transaction) == ([], None)

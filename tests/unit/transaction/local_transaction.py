@@ -9,8 +9,9 @@ from dataclasses import replace
 from functools import partial
 
 from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.prediction import Prediction, effect_of, predict
-from pyrqlite._engine.transaction.transaction import Isolation, Log, Observation, Write
+from pyrqlite._engine.transaction.transaction import Log, Observation, Write
 from pyrqlite._plan.regions import Names, names_of
 from pyrqlite._plan.row_keys import reservation, unkeyed_insert
 from pyrqlite._protocol.messages import item

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 
 from pyrqlite._engine.transaction import transaction as log_module
 from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.transaction import Isolation, Log, Observation, Write
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.transaction import Log, Observation, Write
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Names, names_of
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
