@@ -20,7 +20,8 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session, send_stateme
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._forks import with_lock
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, names_of
+from pyrqlite._plan.access import access_of
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._protocol.messages import QUERY
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
@@ -60,8 +61,8 @@ class WatchedQuery:
             raise ProgrammingError("only a query can be watched: a SELECT or VALUES")
         schema = yield from current_schema(self.session)
         values = [checked(value, adapt) for value in statement.placeholders.arrange(parameters)]
-        names = names_of(statement, values, schema)
-        self.names = (names.reads if names.keys is None else names.wide) | {EVERYTHING}
+        access = access_of(statement, values, schema)
+        self.names = (access.read_set if access.keys is None else access.wide) | {EVERYTHING}
         # First of all, so that no change is missed.
         self._poller.add(self)
         # A new leader may not have applied the change that another node has shown.

@@ -13,9 +13,9 @@ from pyrqlite._engine.local.read import options_after, read_local, refresh_local
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_statements
 from pyrqlite._engine.transaction import versions
+from pyrqlite._plan.access import Access
 from pyrqlite._plan.columns import count_columns, known_columns, shows_columns
 from pyrqlite._plan.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
-from pyrqlite._plan.regions import Names
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import EXPLAIN, QUERY, Answer, Item, Result, decode_rows, item
 from pyrqlite._sql.pragma import pragma_name
@@ -34,12 +34,12 @@ ItemSender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
 class Snapshot:
     """Statements that are run before a read, in the same snapshot, and their results. The first asks for the clock.
 
-    A local file may answer the query only if its `names` are given. Then `times` has what the file says about them.
+    A local file may answer the query only if its `access` is given. Then `times` has the versions in the file.
     `answered` has the statements of the read itself, each with its result.
     """
 
     items: Sequence[Item] = ()
-    names: Names | None = None
+    access: Access | None = None
     results: Sequence[Result] = ()
     times: Mapping[str, int] | None = None
     answered: Sequence[tuple[Item, Result]] = ()
@@ -74,7 +74,7 @@ def read(
     """Return the rows of a SELECT or VALUES, exact."""
     local = session.database.local
     if local is not None:
-        if options.allows_local and (snapshot is None or snapshot.names is not None):
+        if options.allows_local and (snapshot is None or snapshot.access is not None):
             found = read_local(session, local, query, options, snapshot)
             if found is None and (yield from refresh_local(session, local, query)):
                 found = read_local(session, local, query, options, snapshot)

@@ -40,7 +40,7 @@ from pyrqlite._engine.session import (
 )
 from pyrqlite._engine.transaction import tracking, versions
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
-from pyrqlite._plan.regions import SCHEMA
+from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol.messages import EXECUTE, REQUEST, Answer, Item, Result, first_error, item
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
@@ -247,7 +247,7 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
 def checked_notes(
     session: Session,
     writes: frozenset[str],
-    observed: Mapping[str, int],
+    observed: Mapping[Region, int],
     inserted: str | None = None,
     *,
     waits: bool = True,
@@ -256,7 +256,7 @@ def checked_notes(
 
     If the write `waits`, they also fail during a hold.
     """
-    if "sqlite_sequence*" in writes:
+    if Region.whole_table("sqlite_sequence") in writes:
         session.database.row_keys.clear()  # keys may begin anew
     now = session.database.clock.next()
     notes = [versions.check_and_note(writes, observed, now, inserted, waits=waits)]

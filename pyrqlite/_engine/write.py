@@ -24,17 +24,17 @@ from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_repeatable
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan import bulk_insert
-from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import (
+from pyrqlite._plan.access import (
     DEFINITION,
     MOST_KEYS,
-    SCHEMA,
     UNKNOWN,
-    FindNames,
-    Names,
-    names_of,
-    names_of_many,
+    Access,
+    FindAccess,
+    access_of,
+    access_of_many,
 )
+from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.regions import SCHEMA
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, next_key
 from pyrqlite._protocol.messages import (
@@ -132,12 +132,14 @@ def write_prepared(session: Session, prepared: Prepared, options: CallOptions) -
     if returns:
         text, packed = yield from returning_text(session, prepared, options)
         target = EXECUTE_RETURNING
-    names = DEFINITION  # maintenance and a PRAGMA do not depend on the schema
+    access = DEFINITION  # maintenance and a PRAGMA do not depend on the schema
     if statement.kind is StatementKind.WRITE:
-        names = names_of(prepared.completed, prepared.given, schema)
+        access = access_of(prepared.completed, prepared.given, schema)
     has_rowid = not returns and makes_rowid(statement, schema)
     items = [item(text, prepared.values)]
-    answer = yield from _send(session, items, options, names, schema, target, makes_rowid=has_rowid)
+    answer = yield from _send(
+        session, items, options, access, schema, target, makes_rowid=has_rowid
+    )
     if options.queue:
         return Outcome()
     result = answer.results[0].check()
@@ -150,7 +152,9 @@ def write_prepared(session: Session, prepared: Prepared, options: CallOptions) -
 
 def _vacuum(session: Session, text: str) -> Flow[None]:
     """Send a VACUUM, which cannot be part of a transaction, and may give rows another rowid."""
-    note = versions.check_and_note(UNKNOWN.writes, {}, session.database.clock.next(), waits=False)
+    note = versions.check_and_note(
+        UNKNOWN.write_set, {}, session.database.clock.next(), waits=False
+    )
     answer = yield from send_repeatable(session, [text, note])
     session.database.note_write(None)
     check_all(answer.results)
@@ -222,9 +226,9 @@ def write_many(
     items = items or listed_items(session, prepared)
     if not items:
         return Outcome(rowcount=0)
-    names = names_of_rows(prepared)(prepared.schema)
+    access = access_of_rows(prepared)(prepared.schema)
     with detect_taken_key(keyed):
-        answer = yield from _send(session, items, options, names, schema)
+        answer = yield from _send(session, items, options, access, schema)
         if options.queue:
             return Outcome()
         check_all(answer.results)
@@ -255,7 +259,7 @@ def packed_items(
         return None
 
 
-def names_of_rows(prepared: PreparedRows) -> FindNames:
+def access_of_rows(prepared: PreparedRows) -> FindAccess:
     """Return a function that finds the names of what is read and written for these rows."""
     statement = prepared.statement
     rows = None
@@ -264,7 +268,7 @@ def names_of_rows(prepared: PreparedRows) -> FindNames:
             [checked(value, adapt) for value in statement.placeholders.arrange(row)]
             for row in prepared.rows
         ]
-    return partial(names_of_many, statement, rows)
+    return partial(access_of_many, statement, rows)
 
 
 def check_all(results: Sequence[Result]) -> None:
@@ -338,7 +342,7 @@ def _send(
     session: Session,
     items: list[Item],
     options: CallOptions,
-    names: Names,
+    access: Access,
     schema: Schema | None,
     target: str = EXECUTE,
     *,
@@ -352,9 +356,11 @@ def _send(
         if options.wait:
             target += "&wait"
     time = session.database.schema_cache.time_of(schema)
-    relies_on_schema = schema is not None and SCHEMA not in names.writes
+    relies_on_schema = schema is not None and SCHEMA not in access.write_set
     observed = {SCHEMA: time} if relies_on_schema and not options.queue else {}
-    notes = checked_notes(session, names.writes, observed, names.inserted, waits=not options.queue)
+    notes = checked_notes(
+        session, access.write_set, observed, access.inserted, waits=not options.queue
+    )
     if options.queue:  # it is applied even if its notes fail
         notes.append(versions.note_everything_if_newer(time))
     return send_write(session, items, target, options.timeout, notes, makes_rowid=makes_rowid)
@@ -367,7 +373,7 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
 
 
 def _note_all(session: Session, timeout: float | None) -> Flow[None]:
-    notes = checked_notes(session, DEFINITION.writes, {})
+    notes = checked_notes(session, DEFINITION.write_set, {})
     target = f"{EXECUTE}{REDIRECT}"
     answer = yield from send_write(session, [versions.TAKE_LOCK], target, timeout, notes)
     check_all(answer.results)

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import EVERYTHING, bucket, key_column
+from pyrqlite._plan.regions import EVERYTHING, Partition, Region, bucket, key_column
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Column
 from pyrqlite._verify.tables import ComparedTable, Key, end_of_piece, find_tables
@@ -49,7 +49,8 @@ def find_untracked(
     return [
         table.name
         for table, sums in changed.items()
-        if f"{fold(table.name)}!" not in noted and any(name not in noted for name, _ in sums)
+        if Region.unspecified_rows(fold(table.name)) not in noted
+        and any(name not in noted for name, _ in sums)
     ]
 
 
@@ -88,7 +89,11 @@ def _checksums(
         for row in reader.execute(*table.rows(after, end)):
             cells = row[len(table.order) :]
             number = None if key is None else bucket(cells[table.columns.index(key.name)])
-            sums[f"{name}*" if number is None else f"{name}:{number}"] += hash(repr(cells))
+            sums[
+                Region.whole_table(name)
+                if number is None
+                else Partition.by_key(name).region(number)
+            ] += hash(repr(cells))
         if end is None:
             return {*sums.items()}
         after = end

@@ -30,8 +30,9 @@ from typing import Any, TypeVar
 
 from pyrqlite._engine.transaction import versions
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.access import Access
 from pyrqlite._plan.columns import EXACT, known_columns
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Names
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
@@ -63,7 +64,7 @@ class FileRows:
     """The rows of a query and its columns.
 
     For a transaction also the `times` of all names that they depend on, and the `results` that a node would return
-    for the clock and the query `Names.keys`.
+    for the clock and the query `Access.keys`.
     """
 
     columns: Columns
@@ -106,13 +107,13 @@ class NodeFile:
         )
 
     def read(
-        self, query: Query, columns: Columns, known: Known, names: Names | None = None
+        self, query: Query, columns: Columns, known: Known, access: Access | None = None
     ) -> FileRows | None:
         """Return the rows of a query with these `columns_of`; None if the file is older than what is known.
 
-        For a transaction, `names` are those of the query.
+        For a transaction, `access` is that of the query.
         """
-        found = self._run(self._read, query, columns, known, names)
+        found = self._run(self._read, query, columns, known, access)
         self.answers += found is not None
         return found
 
@@ -122,7 +123,7 @@ class NodeFile:
         query: Query,
         columns: Columns,
         known: Known,
-        names: Names | None,
+        access: Access | None,
     ) -> FileRows | None:
         if self._seen.time < known.time or self._seen.database != known.database:
             self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).fetchone())
@@ -130,12 +131,12 @@ class NodeFile:
                 return None
         if self.columns.get(query.original.text) is not columns:
             return None  # another thread has opened the file again, perhaps with a new schema
-        if names is None:
+        if access is None:
             return FileRows(columns, self._rows(connection, query))
-        return self._read_in(connection, query, columns, names)
+        return self._read_in(connection, query, columns, access)
 
     def _read_in(
-        self, connection: sqlite3.Connection, query: Query, columns: Columns, names: Names
+        self, connection: sqlite3.Connection, query: Query, columns: Columns, access: Access
     ) -> FileRows:
         """Return the rows and what they depend on, from one snapshot.
 
@@ -143,10 +144,10 @@ class NodeFile:
         """
         connection.execute("BEGIN")
         rows = self._rows(connection, query)
-        reads, keys = names.reads, list[list[Any]]()
-        if names.keys is not None:
-            keys = _execute(connection, names.keys)
-            reads = names.with_keys(keys)
+        reads, keys = access.read_set, list[list[Any]]()
+        if access.keys is not None:
+            keys = _execute(connection, access.keys)
+            reads = access.with_keys(keys)
         times = dict(_execute(connection, versions.times_of([*reads, EVERYTHING, ANYTHING])))
         connection.execute("COMMIT")
         return FileRows(columns, rows, times, [_result([[times[ANYTHING]]]), _result(keys)])

@@ -51,7 +51,7 @@ def read_local(
         return None
     time = session.database.clock.latest
     known = Known(local.database, time if options.at_least is None else max(time, options.at_least))
-    found = file.read(query, columns, known, None if snapshot is None else snapshot.names)
+    found = file.read(query, columns, known, None if snapshot is None else snapshot.access)
     if found is None:
         return None
     if snapshot is not None:

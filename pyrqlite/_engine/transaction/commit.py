@@ -50,7 +50,7 @@ def commit(session: Session, log: Log) -> Flow[None]:
         schema = session.database.schema_cache.schema
         tracked = frozenset() if schema is None or log.has_read_follower else schema.tracked
         reads = [each for each in log.observations if each.after is None and not each.is_random]
-        yield from _repeat_reads(session, [each for each in reads if each.names.tables - tracked])
+        yield from _repeat_reads(session, [each for each in reads if each.access.tables - tracked])
     items = log.items
     if log.holder is not None:
         items.append(lock_queue.release([log.holder]))

@@ -11,6 +11,7 @@ from pyrqlite._engine.transaction.commit import commit
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE, named_lock
 from pyrqlite._engine.transaction.locks import abandon_locks, lock, release_locks
 from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._plan.regions import Region
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow
@@ -130,7 +131,9 @@ def _note_conflict(session: Session, error: SerializationError) -> None:
     """Let the next transaction read at the leader, and lock what this one had a conflict about."""
     session.has_conflicted = True
     # Not the names of whole tables: clients that use other rows need not wait.
-    session.contended_names = frozenset(name for name in error.names if name[-1:] != "!")
+    session.contended_names = frozenset(
+        name for name in error.names if not Region(name).is_unspecified_rows
+    )
     session.database.row_keys.clear()
 
 

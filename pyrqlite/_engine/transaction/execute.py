@@ -21,11 +21,12 @@ from pyrqlite._engine.transaction.locks import lock
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.transaction import Log, Observation, ObservedRows
 from pyrqlite._engine.transaction.write import write_in
+from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of
 from pyrqlite._plan.columns import HEX, with_long_reals
 from pyrqlite._plan.determinism.calls import calls_in
 from pyrqlite._plan.determinism.defaults import query_with_random_default
 from pyrqlite._plan.packed_read import columns_query, unpack_columns
-from pyrqlite._plan.regions import ANYTHING, ONLY_SCHEMA, FindNames, names_of
+from pyrqlite._plan.regions import ANYTHING, Region
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.parameters import Parameters
@@ -151,33 +152,37 @@ def _ignores_schema(statement: Statement) -> bool:
 def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
     query = Query(prepared.original, prepared.statement, prepared.values)
     is_observed = log.isolation is Isolation.SERIALIZABLE or prepared.original.locks
-    find_names = partial(names_of, prepared.completed, prepared.given)
-    names = find_names(prepared.schema)
+    find_access = partial(access_of, prepared.completed, prepared.given)
+    access = find_access(prepared.schema)
     if prepared.original.locks:
-        yield from lock(session, log, names.reads - {f"{table}!" for table in names.tables})
-    keys = [] if names.keys is None else [names.keys]
+        yield from lock(
+            session,
+            log,
+            access.read_set - {Region.unspecified_rows(table) for table in access.tables},
+        )
+    keys = [] if access.keys is None else [access.keys]
     items = [versions.CLOCK, *keys] if is_observed or (keys and log.writes) else ()
     # Who has a lock has to see what its last owner has written.
     allows_local = log.isolation is Isolation.SERIALIZABLE and not log.writes and log.holder is None
-    snapshot = Snapshot(items, names if allows_local and ANYTHING not in names.reads else None)
-    is_changed = log.has_changed(names.reads)
+    snapshot = Snapshot(items, access if allows_local and ANYTHING not in access.read_set else None)
+    is_changed = log.has_changed(access.read_set)
     try:
         if not is_changed:
             try:
                 outcome = yield from _read_stored(session, log, read, query, options, snapshot)
             except DatabaseError:
                 # The transaction may have replaced the value that the query fails for.
-                is_changed = bool(snapshot.answered) and log.has_changed(names.wide)
+                is_changed = bool(snapshot.answered) and log.has_changed(access.wide)
                 if not is_changed:
                     raise
             if keys and log.writes and not is_changed:
-                is_changed = log.has_changed(names.with_keys(snapshot.results[1].check().values))
+                is_changed = log.has_changed(access.with_keys(snapshot.results[1].check().values))
         if is_changed:
             run = partial(run_after_writes, session, log)
             outcome = yield from read_rows(session, query, run, snapshot)
     except DatabaseError as error:
         if is_observed and any(result.error for _, result in snapshot.answered):
-            observation = _answer_in(session, log, prepared, find_names, snapshot, is_changed)
+            observation = _answer_in(session, log, prepared, find_access, snapshot, is_changed)
             log.observe_error(observation, error)
         raise
     if is_observed:
@@ -185,8 +190,8 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
         again = _repetition(query.statement, len(outcome.columns or ()), long_reals)
         observation = Observation(
             query.original.text,
-            find_names,
-            names,
+            find_access,
+            access,
             snapshot.results[1].values if keys else (),
             session.database.clock.read(snapshot.results[0]),
             outcome.rows,
@@ -279,7 +284,7 @@ def _answer_in(
     session: Session,
     log: Log,
     prepared: Prepared,
-    find_names: FindNames,
+    find_access: FindAccess,
     snapshot: Snapshot,
     is_changed: bool,
 ) -> Observation:
@@ -287,8 +292,8 @@ def _answer_in(
     items, results = zip(*snapshot.answered, strict=True)
     return Observation(
         prepared.original.text,
-        find_names,
-        find_names(prepared.schema),
+        find_access,
+        find_access(prepared.schema),
         (),
         session.database.clock.read(snapshot.results[0]),
         _errors_or_rows(results),

@@ -12,8 +12,9 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, Self
 
+from pyrqlite._plan.access import DEFINITION, Access
 from pyrqlite._plan.footprint import hides_reads
-from pyrqlite._plan.regions import DEFINITION, EVERYTHING, Names
+from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
@@ -25,7 +26,7 @@ _NEED_NO_ROWS = (sqlite3.SQLITE_CREATE_TABLE, sqlite3.SQLITE_CREATE_VIEW)
 _ERRORS = (sqlite3.Error, sqlite3.Warning, OverflowError, ValueError)
 
 
-def names_in_copy(statement: Statement) -> Names:
+def access_in_copy(statement: Statement) -> Access:
     """Return the names of what the copy has run. A write relies on no other client creating its tables."""
     if statement.kind is not StatementKind.WRITE:
         return DEFINITION

@@ -11,14 +11,8 @@ from typing import Any, NamedTuple
 from pyrqlite._engine.transaction.local_copy import LocalCopy
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.prediction import Effect, OwnRows
-from pyrqlite._plan.regions import (
-    ANYTHING,
-    EVERYTHING,
-    ONLY_SCHEMA,
-    SCHEMA,
-    FindNames,
-    Names,
-)
+from pyrqlite._plan.access import ONLY_SCHEMA, Access, FindAccess
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
@@ -54,7 +48,7 @@ ObservedRows = Sequence[tuple[Any, ...]]
 class Observation:
     """The result of one statement: its `rows`, or counts or an error in the form of rows.
 
-    It depends on `names` and the rows `keys` of their query, as they were at `time`, by the clock of the version
+    It depends on `access` and the rows `keys` of their query, as they were at `time`, by the clock of the version
     table. If it `is_wide`, it may depend on any row of its tables, as errors do. If a local file was read, `times`
     has the time of each name in it. To repeat it, send `items` and `read` their results; after the writes of
     `after`, in a dry run. A query that `is_random` returns something else each time. `read_before` are the names of
@@ -63,8 +57,8 @@ class Observation:
     """
 
     statement: str
-    find_names: FindNames
-    names: Names
+    find_access: FindAccess
+    access: Access
     keys: Sequence[Any]
     time: int
     rows: ObservedRows
@@ -74,24 +68,24 @@ class Observation:
     is_ordered: bool = False
     is_wide: bool = False
     is_random: bool = False
-    read_before: frozenset[str] = frozenset()
+    read_before: frozenset[Region] = frozenset()
     times: Mapping[str, int] | None = None
-    skipped: Set[str] = frozenset()
+    skipped: Set[Region] = frozenset()
 
     @property
-    def reads(self) -> frozenset[str]:
+    def reads(self) -> frozenset[Region]:
         """The names of everything that the result depends on."""
         if self.is_wide:
-            return self.names.wide | self.read_before
-        if self.names.keys is not None:
-            return self.names.with_keys(self.keys) | self.read_before
-        return self.names.reads | self.read_before
+            return self.access.wide | self.read_before
+        if self.access.keys is not None:
+            return self.access.with_keys(self.keys) | self.read_before
+        return self.access.read_set | self.read_before
 
     def revalidate(self, time: int, results: Sequence[Result]) -> None:
         """Accept the results of `items` at a later time. Raises SerializationError if they differ."""
         self.check(results)
         self.time, self.times = time, None
-        if self.names.keys is not None and not self.is_wide:
+        if self.access.keys is not None and not self.is_wide:
             before, self.keys = self.reads, results[0].check().values
             if not self.skipped.isdisjoint(self.reads - before):
                 raise self._conflict()  # now it meets a row that the transaction has changed
@@ -115,7 +109,7 @@ class Observation:
         except DatabaseError:
             return False
         now, then = [[*map(repr, each)] for each in (rows, self.rows)]  # 1 == 1.0 == True
-        if "sqlite_master" in self.names.tables:  # the driver may have created its own tables
+        if "sqlite_master" in self.access.tables:  # the driver may have created its own tables
             now, then = [
                 [row for row in each if INTERNAL_PREFIX not in row] for each in (now, then)
             ]
@@ -133,8 +127,8 @@ class Write:
 
     statement: str
     items: Sequence[Item]
-    find_names: FindNames
-    names: Names
+    find_access: FindAccess
+    access: Access
     is_observed: bool
     changes_schema: bool = False
     effect: Effect | None = None
@@ -146,7 +140,7 @@ class Write:
     @property
     def has_known_tables(self) -> bool:
         """Whether the tables that it writes are known."""
-        return EVERYTHING not in self.names.written
+        return EVERYTHING not in self.access.written
 
     def observation(
         self,
@@ -159,7 +153,7 @@ class Write:
         """Return the result of the write, which `read` finds in the `results` of `items`, as an observation."""
         rows = read(results)
         return Observation(
-            self.statement, self.find_names, self.names, (), time, rows, items, read, after
+            self.statement, self.find_access, self.access, (), time, rows, items, read, after
         )
 
     def failure(self, text: str) -> Exception:
@@ -174,7 +168,7 @@ class Write:
             "another client has written something meanwhile that this write of the transaction conflicts with: "
             f"run the transaction again. The statement: {self.statement}",
             self.statement,
-            self.names.writes,
+            self.access.write_set,
         )
         if not self.own_key or not text.endswith(f": {self.own_key}"):
             conflict.sqlite_errorname = error.sqlite_errorname
@@ -219,11 +213,11 @@ class Log:
     _schema_time: int | None = None
     _began: float | None = None
     own: OwnRows = field(default_factory=OwnRows)
-    _written: set[str] = field(default_factory=set)
+    _written: set[Region] = field(default_factory=set)
     _undone_tables: set[str] = field(default_factory=set)
     _rows: int = 0
     # The names of observations that are not kept any more, and when they were made.
-    _forgotten: dict[str, int] = field(default_factory=dict)
+    _forgotten: dict[Region, int] = field(default_factory=dict)
 
     @property
     def is_open(self) -> bool:
@@ -236,7 +230,7 @@ class Log:
         return [item for write in self.writes for item in write.items]
 
     @property
-    def written(self) -> frozenset[str]:
+    def written(self) -> frozenset[Region]:
         """The names of all that the writes change."""
         return frozenset(self._written)
 
@@ -274,19 +268,21 @@ class Log:
         self.check_open()
         if self.copy is not None and not is_copied:
             try:
-                self.copy.follow(write.items if write.changes_schema else (), write.names.written)
+                self.copy.follow(write.items if write.changes_schema else (), write.access.written)
             except sqlite3.Error:
                 self.copy = None
         self.writes.append(write)
-        self._written |= write.names.writes
-        if write.names.inserted is not None:
-            self._written.add(f"{write.names.inserted}!")
-        if SCHEMA not in write.names.writes:  # a PRAGMA changes no rows, and DDL ends predictions
-            self.own.add(write.names.written, write.effect)
+        self._written |= write.access.write_set
+        if write.access.inserted is not None:
+            self._written.add(Region.unspecified_rows(write.access.inserted))
+        if (
+            SCHEMA not in write.access.write_set
+        ):  # a PRAGMA changes no rows, and DDL ends predictions
+            self.own.add(write.access.written, write.effect)
         if write.changes_schema:
             self.changes_schema, self.schema = True, write.schema_after
 
-    def has_changed(self, reads: frozenset[str]) -> bool:
+    def has_changed(self, reads: frozenset[Region]) -> bool:
         """Return whether the transaction may have changed anything with these names."""
         if ANYTHING in reads or EVERYTHING in self._written:
             return bool(self.writes)
@@ -310,18 +306,18 @@ class Log:
         """
         self._schema_time = time
         statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
-        written = self._undone_tables.union(*(write.names.tables for write in self.writes))
+        written = self._undone_tables.union(*(write.access.tables for write in self.writes))
         return (
             not self._forgotten
-            and all(each.find_names(schema) == each.names for each in statements)
+            and all(each.find_access(schema) == each.access for each in statements)
             and all(schema.defines_as(old, written) for old in self._schemas)
         )
 
     def observe(self, observation: Observation) -> None:
         """Add an observation. If there are too many rows to repeat, only the names of all observations are kept."""
         if observation.after is not None:
-            reads = (write.names.reads for write in self.writes)
-            observation.read_before = frozenset[str]().union(*reads)
+            reads = (write.access.read_set for write in self.writes)
+            observation.read_before = frozenset[Region]().union(*reads)
             observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
         elif self.writes:
             observation.skipped = self._written  # a copy for each read would take too long
@@ -338,13 +334,15 @@ class Log:
     def _widen_writes(self, mark: Mark) -> None:
         """Let the writes after a savepoint depend on their whole tables: any row may be in the way."""
         for observation in self.observations[mark.observations :]:
-            observation.is_wide |= bool(observation.names.writes)
+            observation.is_wide |= bool(observation.access.write_set)
 
     def observe_error(self, observation: Observation, error: DatabaseError) -> None:
         """Add the observation of a failed statement. The cause is the schema, or any row of its tables."""
         # If the local SQLite understands the statement, a trigger may have raised an error of this class.
-        if isinstance(error, ProgrammingError) and EVERYTHING in observation.names.tables:
-            self.observe(replace(observation, find_names=lambda _: ONLY_SCHEMA, names=ONLY_SCHEMA))
+        if isinstance(error, ProgrammingError) and EVERYTHING in observation.access.tables:
+            self.observe(
+                replace(observation, find_access=lambda _: ONLY_SCHEMA, access=ONLY_SCHEMA)
+            )
         elif error.sqlite_errorname not in _NOT_OF_THE_DATA:
             self.observe(replace(observation, is_wide=True))
 
@@ -354,7 +352,7 @@ class Log:
         times = {each.time for each in self.observations} | {*self._forgotten.values()}
         return len(times) <= 1
 
-    def observed(self) -> dict[str, int]:
+    def observed(self) -> dict[Region, int]:
         """Return the names of all observations, each with its earliest time."""
         times = {**self._forgotten}
         _add_times(times, self.observations)
@@ -404,7 +402,7 @@ class Log:
         mark = self.marks[index]
         # The application knows that these writes succeeded, which the commit cannot show any more.
         for write in self.writes[mark.writes :]:
-            self._undone_tables |= write.names.tables
+            self._undone_tables |= write.access.tables
             if write.is_certain and write.result is not None:
                 self.observe(write.result)
         self._widen_writes(self.marks[index])
@@ -418,7 +416,7 @@ class Log:
             del self.observations[mark.observations :]
 
 
-def _add_times(times: dict[str, int], observations: Iterable[Observation]) -> None:
+def _add_times(times: dict[Region, int], observations: Iterable[Observation]) -> None:
     for observation in observations:
         own, time = observation.times, observation.time
         for name in (EVERYTHING, *observation.reads):

@@ -17,11 +17,11 @@ from typing import Any
 
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.messages import Item, Result, dumps, item
 
 # Two names that stand for no part of the database: the clock's, and that of a hold.
-_CLOCK_NAME, _HOLD_NAME = ANYTHING, "="
+_CLOCK_NAME, _HOLD_NAME = ANYTHING, Region("=")
 # rqlite begins transactions with a plain BEGIN. If a SELECT comes first, the transaction fails on a node where
 # another process reads the database file at that moment, and this node never applies it. A write takes the lock
 # first.
@@ -83,8 +83,8 @@ class Clock:
 
 
 def check_and_note(
-    written: Collection[str],
-    observed: Mapping[str, int],
+    written: Collection[Region],
+    observed: Mapping[Region, int],
     now: int,
     inserted: str | None = None,
     *,
@@ -142,14 +142,16 @@ def is_latest(now: int) -> Item:
     return item(f"UPDATE {VERSIONS} SET n = n WHERE name = '{_CLOCK_NAME}' AND n = ?", [now])
 
 
-def newer_names(observed: Mapping[str, int]) -> Item:
+def newer_names(observed: Mapping[Region, int]) -> Item:
     """Return the query for the names in `observed` that have a newer time."""
     text = f"SELECT name FROM temp.json_each(?) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value"
     return [text, _json(observed)]
 
 
-def _json(value: Sequence[str] | Mapping[str, int]) -> str:
-    return dumps(value).decode()
+def _json(value: Sequence[str] | Mapping[Region, int]) -> str:
+    if isinstance(value, Mapping):
+        return dumps({str(key): n for key, n in value.items()}).decode()
+    return dumps([*map(str, value)]).decode()
 
 
 def is_conflict(error: str | None) -> bool:

@@ -14,19 +14,20 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.commit import check_consistent
 from pyrqlite._engine.transaction.control import rollback
-from pyrqlite._engine.transaction.local_copy import LocalCopy, names_in_copy
+from pyrqlite._engine.transaction.local_copy import LocalCopy, access_in_copy
 from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.transaction import Log, ObservedRows, Write
 from pyrqlite._engine.write import (
+    access_of_rows,
     counts,
     listed_items,
-    names_of_rows,
     packed_items,
     returned,
     returning_text,
 )
-from pyrqlite._plan.regions import EVERYTHING, names_of
+from pyrqlite._plan.access import access_of
+from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.returning import makes_key, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import unkeyed_insert
 from pyrqlite._protocol.messages import Result, item
@@ -92,12 +93,12 @@ def _write(
         outcome = _run_in_copy(session, log, prepared)
         if outcome is not None:
             return outcome
-    find_names = partial(names_of, prepared.completed, prepared.given)
+    find_access = partial(access_of, prepared.completed, prepared.given)
     write = Write(
         original,
         (),
-        find_names,
-        find_names(schema),
+        find_access,
+        find_access(schema),
         is_observed=not session.is_pipelined,
         changes_schema=statement.kind is StatementKind.DEFINITION,
         own_key=keyed.column,
@@ -123,13 +124,13 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
     result = log.copy.run(statement, prepared.values) if log.copy is not None else None
     if result is None:
         return None
-    names = names_in_copy(statement)
+    access = access_in_copy(statement)
     log.add(
         Write(
             prepared.original.text,
             [item(statement.text, prepared.values)],
-            lambda _: names,
-            names,
+            lambda _: access,
+            access,
             is_observed=True,
             changes_schema=changes_schema,
             is_certain=True,
@@ -186,7 +187,7 @@ def _predict_write(
         schema,
         log.own,
         is_reserved=is_reserved,
-        is_changed=log.has_changed(write.names.reads),
+        is_changed=log.has_changed(write.access.read_set),
     )
     if prediction is None:
         return None
@@ -324,13 +325,13 @@ def _write_many(
     statement, rows, keys, own_key = keyed
     prepared = prepare_rows(session, statement, rows, options, schema)
     items = packed_items(session, prepared) or listed_items(session, prepared)
-    find_names = names_of_rows(prepared)
+    find_access = access_of_rows(prepared)
     is_observed = not session.is_pipelined
     write = Write(
         original,
         items,
-        find_names,
-        find_names(schema),
+        find_access,
+        find_access(schema),
         is_observed,
         own_key=own_key,
         is_certain=is_certain(statement, schema, has_own_keys=True),  # none of them is shown

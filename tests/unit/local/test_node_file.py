@@ -18,8 +18,8 @@ from pyrqlite import InterfaceError
 from pyrqlite._engine.local import node_file
 from pyrqlite._engine.local.node_file import FileRows, Known, NodeFile
 from pyrqlite._engine.transaction import versions
+from pyrqlite._plan.access import UNKNOWN, access_of
 from pyrqlite._plan.driver_tables import VERSIONS, create
-from pyrqlite._plan.regions import UNKNOWN, names_of
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, parse
@@ -291,7 +291,7 @@ def test_each_name_has_its_own_time(file: NodeFile, node: sqlite3.Connection) ->
     asked = query("SELECT note FROM u WHERE t = ?", 1)
     columns = file.columns_of(asked)
     assert columns is not None
-    names = names_of(asked.original, asked.values, schema)
+    names = access_of(asked.original, asked.values, schema)
     node.execute(f"INSERT INTO {VERSIONS} VALUES ('u:2', 7)")
     found = file.read(asked, columns, KNOWN, names)
     assert found is not None

@@ -12,7 +12,7 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.prediction import Prediction, effect_of, predict
 from pyrqlite._engine.transaction.transaction import Log, Observation, Write
-from pyrqlite._plan.regions import Names, names_of
+from pyrqlite._plan.access import Access, access_of
 from pyrqlite._plan.row_keys import reservation, unkeyed_insert
 from pyrqlite._protocol.messages import item
 from pyrqlite._sql.identifiers import fold
@@ -44,14 +44,14 @@ class LocalTransaction:
                     raise ConflictError from error
             yield
 
-    def _observe(self, sql: Sql, names: Names, keys: Sequence[object], shown: Shown) -> None:
+    def _observe(self, sql: Sql, names: Access, keys: Sequence[object], shown: Shown) -> None:
         [(time, _)] = self.database.ask(versions.CLOCK)
-        find_names = partial(names_of, parse(sql.text), sql.values)
+        find_access = partial(access_of, parse(sql.text), sql.values)
         is_error = shown.error is not None
         self.log.observe(
             Observation(
                 sql.text,
-                find_names,
+                find_access,
                 names,
                 keys,
                 time or 0,
@@ -64,7 +64,7 @@ class LocalTransaction:
 
     def read(self, sql: Sql) -> None:
         """Run a query: after the own writes only if these can have changed what it shows."""
-        names = names_of(parse(sql.text), sql.values, self.database.schema)
+        names = access_of(parse(sql.text), sql.values, self.database.schema)
 
         def look() -> tuple[Shown, Sequence[Sequence[Value]]]:
             keys = [] if names.keys is None else self.database.ask(names.keys)
@@ -73,7 +73,7 @@ class LocalTransaction:
         with self._after_writes():
             shown, keys = look()
             rows = [] if shown.error is not None else self.database.ask([*sql[:1], *sql.values])
-        if not self.log.has_changed(names.reads):
+        if not self.log.has_changed(names.read_set):
             plain, plain_keys = look()
             if names.keys is None or not self.log.has_changed(names.with_keys(plain_keys)):
                 assert plain == shown, (sql, self.seen)
@@ -88,12 +88,12 @@ class LocalTransaction:
         original = sql
         statement, values, keys = self._with_keys(parse(sql.text), sql.values)
         sql, schema = Sql(statement.text, values), self.database.schema
-        names = names_of(statement, values, schema)
-        find_names = partial(names_of, statement, values)
-        write = Write(sql.text, [item(*sql)], find_names, names, True)
+        names = access_of(statement, values, schema)
+        find_access = partial(access_of, statement, values)
+        write = Write(sql.text, [item(*sql)], find_access, names, True)
         prediction = None
         if write.has_known_tables:
-            is_changed = self.log.has_changed(names.reads)
+            is_changed = self.log.has_changed(names.read_set)
             own, is_reserved = self.log.own, keys is not None
             prediction = predict(
                 statement, values, schema, own, is_reserved=is_reserved, is_changed=is_changed

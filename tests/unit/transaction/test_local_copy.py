@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._engine.transaction.local_copy import LocalCopy
-from pyrqlite._plan.regions import names_of
+from pyrqlite._plan.access import access_of
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import parse
 from tests.properties import examples
@@ -60,7 +60,7 @@ def test_copy_knows_results(foreign_keys: str, writes: list[str]) -> None:
     copy = LocalCopy(schema_of(database))
     for text in [*writes, *(f"DELETE FROM {name}" for name in NAMES)]:
         statement = parse(text)
-        written = names_of(statement, (), copy.schema()).written
+        written = access_of(statement, (), copy.schema()).written
         found = copy.run(statement, ())
         try:
             count = max(database.execute(text).rowcount, 0)

@@ -13,7 +13,8 @@ from pyrqlite._engine.transaction import transaction as log_module
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.transaction import Log, Observation, Write
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Names, names_of
+from pyrqlite._plan.access import Access, access_of
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
@@ -30,12 +31,12 @@ def observation(
     def read(results: Any) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in results[-1].check().values]
 
-    names = names_of(parse(sql), (), SCHEMA)
+    names = access_of(parse(sql), (), SCHEMA)
     return Observation(sql, lambda _: names, names, (), time, rows, [sql], read, after)
 
 
 def write(sql: str, *, is_observed: bool = True) -> Write:
-    names = names_of(parse(sql), (), SCHEMA)
+    names = access_of(parse(sql), (), SCHEMA)
     return Write(sql, [sql], lambda _: names, names, is_observed)
 
 
@@ -99,11 +100,11 @@ def test_confirming_what_looks_the_same() -> None:
 
 def test_own_writes_change_what_is_read() -> None:
     log = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
-    assert [log.has_changed(names_of(parse(sql), (), SCHEMA).reads) for sql in (
+    assert [log.has_changed(access_of(parse(sql), (), SCHEMA).read_set) for sql in (
         "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
     )] == [True, True, False, False]  # fmt: skip
     log.add(write("CREATE TABLE v(a)"))
-    assert log.has_changed(frozenset({"u*"}))
+    assert log.has_changed(frozenset({Region("u*")}))
 
 
 def test_what_follows_a_write_that_was_not_seen_depends_on_what_that_has_read() -> None:
@@ -149,8 +150,8 @@ def test_failures_at_the_commit(is_observed: bool, text: str, kind: type[Excepti
 def write_by_other(database: Database, sql: Sql) -> None:
     """A write of another client, with its note."""
     if database.show(sql).error is None:
-        names = names_of(parse(sql.text), sql.values, database.schema)
-        database.ask(versions.check_and_note(names.writes, {}, 0, names.inserted))
+        names = access_of(parse(sql.text), sql.values, database.schema)
+        database.ask(versions.check_and_note(names.write_set, {}, 0, names.inserted))
 
 
 def run_random(transaction: LocalTransaction, made: RandomSql, random: Random) -> None:
@@ -200,7 +201,7 @@ def _changes_nothing(log: Log, reads: frozenset[str]) -> bool:
 
 
 SABOTAGES: dict[str, tuple[object, str, object]] = {
-    "errors": (Names, "wide", frozenset()),
+    "errors": (Access, "wide", frozenset()),
     "the results of writes": (Log, "observe", lambda log, seen: None),
     "the own writes": (Log, "has_changed", _changes_nothing),
     "the first of several times": (log_module, "_add_times", lambda times, found: times.update(

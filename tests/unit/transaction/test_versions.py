@@ -8,6 +8,7 @@ import pytest
 
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.versions import Clock, check_and_note, is_conflict, newer_names
+from pyrqlite._plan.regions import Region
 from pyrqlite._protocol.messages import Result
 from tests.unit.transaction.random_sql import Database, Sql
 
@@ -22,54 +23,62 @@ def times(database: Database) -> dict[str, int]:
 
 
 def test_each_write_moves_the_clock(database: Database) -> None:
-    database.ask(check_and_note({"a*", "a:1"}, {}, 0))
-    database.ask(check_and_note({"a*", "b*"}, {}, 0))
+    database.ask(check_and_note({Region("a*"), Region("a:1")}, {}, 0))
+    database.ask(check_and_note({Region("a*"), Region("b*")}, {}, 0))
     assert times(database) == {"": 2, "a*": 2, "a:1": 1, "b*": 2}
 
 
 def test_a_late_clock_catches_up_with_what_the_process_knows(database: Database) -> None:
-    database.ask(check_and_note({"a*"}, {}, 7))
-    database.ask(check_and_note({"b*"}, {}, 3))
+    database.ask(check_and_note({Region("a*")}, {}, 7))
+    database.ask(check_and_note({Region("b*")}, {}, 3))
     assert times(database) == {"": 8, "a*": 7, "b*": 8}
 
 
 def test_only_what_is_newer_is_a_conflict(database: Database) -> None:
-    database.ask(check_and_note({"a*", "a:1"}, {}, 5))
+    database.ask(check_and_note({Region("a*"), Region("a:1")}, {}, 5))
     before = times(database)
     with pytest.raises(sqlite3.OperationalError) as caught:
-        database.ask(check_and_note({"b*"}, {"a*": 5, "a:1": 4, "c*": 0}, 9))
+        database.ask(
+            check_and_note({Region("b*")}, {Region("a*"): 5, Region("a:1"): 4, Region("c*"): 0}, 9)
+        )
     assert is_conflict(str(caught.value))
     assert times(database) == before
-    assert database.ask(newer_names({"a*": 5, "a:1": 4, "c*": 0})) == [("a:1",)]
+    assert database.ask(newer_names({Region("a*"): 5, Region("a:1"): 4, Region("c*"): 0})) == [
+        ("a:1",)
+    ]
     # A node that has missed writes has older times, and lets the transaction pass.
-    database.ask(check_and_note({"b*"}, {"a*": 5, "a:1": 99, "c*": 0}, 9))
+    database.ask(
+        check_and_note({Region("b*")}, {Region("a*"): 5, Region("a:1"): 99, Region("c*"): 0}, 9)
+    )
     assert times(database) == {"": 9, "a*": 5, "a:1": 5, "b*": 9}
 
 
 @pytest.mark.parametrize("table", ["='", "=", "$.a", "$", 'a"b\\', "é\U0001f600", "a'", "\n"])
 def test_any_name_of_a_table(database: Database, table: str) -> None:
-    database.ask(check_and_note({f"{table}*"}, {}, 5, table))
+    database.ask(check_and_note({Region(f"{table}*")}, {}, 5, table))
     assert times(database)[f"{table}*"] == 5
-    database.ask(check_and_note((), {f"{table}*": 5}, 6))
+    database.ask(check_and_note((), {Region(f"{table}*"): 5}, 6))
     with pytest.raises(sqlite3.OperationalError) as caught:
-        database.ask(check_and_note((), {f"{table}*": 4}, 7))
+        database.ask(check_and_note((), {Region(f"{table}*"): 4}, 7))
     assert is_conflict(str(caught.value))
-    assert database.ask(newer_names({f"{table}*": 4})) == [(f"{table}*",)]
+    assert database.ask(newer_names({Region(f"{table}*"): 4})) == [(f"{table}*",)]
 
 
 def test_writes_wait_while_there_is_a_hold(database: Database) -> None:
     second = 1_000_000
     database.ask(versions.hold(5 * second))
-    for seen in ({}, {"a*": 9}):
+    for seen in ({}, {Region("a*"): 9}):
         with pytest.raises(sqlite3.OperationalError) as caught:
-            database.ask(check_and_note({"b*"}, seen, 5 * second + 7))
+            database.ask(check_and_note({Region("b*")}, seen, 5 * second + 7))
         assert versions.is_held(str(caught.value))
         assert not is_conflict(str(caught.value))
-    database.ask(check_and_note({"its own"}, {"a*": 9}, 5 * second + 8, waits=False))
-    database.ask(check_and_note({"a second later"}, {"a*": 9}, 6 * second + 7))
+    database.ask(
+        check_and_note({Region("its own")}, {Region("a*"): 9}, 5 * second + 8, waits=False)
+    )
+    database.ask(check_and_note({Region("a second later")}, {Region("a*"): 9}, 6 * second + 7))
     database.ask(versions.hold(8 * second))
     database.ask(versions.END_HOLD)
-    database.ask(check_and_note({"b*"}, {}, 8 * second + 1))
+    database.ask(check_and_note({Region("b*")}, {}, 8 * second + 1))
     assert "=" not in times(database)
 
 
@@ -81,12 +90,12 @@ def test_other_errors_are_no_conflicts() -> None:
 def test_the_key_that_sqlite_has_made_is_named(database: Database) -> None:
     for key in (1030, -3):
         database.ask(f"INSERT INTO t VALUES ({key})")
-        database.ask(check_and_note({"t*"}, {}, 0, "t"))
+        database.ask(check_and_note({Region("t*")}, {}, 0, "t"))
     assert times(database) == {"": 2, "t*": 2, "t:6": 1, f"t:{-3 & 1023}": 2}
 
 
 def test_the_lock_is_taken_by_a_write_that_changes_nothing(database: Database) -> None:
-    database.ask(check_and_note({"a*"}, {}, 0))
+    database.ask(check_and_note({Region("a*")}, {}, 0))
     assert database.show(Sql(versions.TAKE_LOCK)).changed == 0
     assert times(database) == {"": 1, "a*": 1}
 
@@ -96,7 +105,7 @@ def test_the_clock_remembers_the_latest_time(database: Database) -> None:
     for known in (None, 6, 2):
         if known is not None:
             database.connection.execute("DELETE FROM _pyrqlite_versions")
-            database.ask(check_and_note({"a*"}, {}, known))
+            database.ask(check_and_note({Region("a*")}, {}, known))
         [row] = database.ask(versions.CLOCK)
         answer = Result(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
         assert clock.read(answer) == (known or 0)
