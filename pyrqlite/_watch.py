@@ -22,7 +22,6 @@ from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.access import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
-from pyrqlite._protocol.messages import QUERY
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.statement import StatementKind, parse
@@ -176,8 +175,10 @@ def _ask_node(session: Session, names: Iterable[str]) -> Mapping[str, int] | Non
 
     The local file has to reach them before it answers the queries again.
     """
-    target, items = f"{QUERY}{_OPTIONS.read_query}", [versions.times_of([ANYTHING, *names])]
-    flow = send_statements(session, target, items, _NODE_SECONDS, _OPTIONS.read_kind)
+    items = [versions.times_of([ANYTHING, *names])]
+    flow = send_statements(
+        session, _OPTIONS.read_endpoint, items, _NODE_SECONDS, _OPTIONS.read_kind
+    )
     try:
         answer = run(flow, session.cluster.open_transport().send)
     except Error:

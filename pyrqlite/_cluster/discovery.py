@@ -43,9 +43,16 @@ _PAUSE = 0.01
 _OLD_LEADER_SECONDS = 4.0
 # How far a node's last write may be behind that of another node, and how long a node gets to catch up.
 _LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
-_STATUS = Request("GET", "/status?key=store", None, RequestKind.ADMIN, SECONDS)
+_STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
 _ANONYMOUS_STATUS = _STATUS._replace(is_anonymous=True)
-_NODES = Request("GET", "/nodes?ver=2&nonvoters&timeout=500ms", None, RequestKind.ADMIN, SECONDS)
+_NODES = Request(
+    "GET",
+    "/nodes",
+    None,
+    RequestKind.ADMIN,
+    SECONDS,
+    {"ver": "2", "nonvoters": True, "timeout": "500ms"},
+)
 # What reading an answer raises if it is not rqlite's.
 _NOT_RQLITE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}

@@ -46,9 +46,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("pyrqlite")
 
-# Every request for the leader carries it. Other nodes then answer by a redirect and do not forward the
-# request: only that proves that they have not applied it.
-REDIRECT = "&redirect"
 _MOST_REDIRECTS = 10
 _SHORT = 500
 # If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
@@ -72,7 +69,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         node = nodes.choose(kind)
     while True:
         is_forwarded = failover is not None and failover.proxy is not None
-        sent = _without_redirect(request) if is_forwarded else request
+        sent = request._replace(wants_redirect=False) if is_forwarded else request
         try:
             is_leader, now = node == nodes.leader, time.monotonic()
             watch = partial(is_worth_waiting, cluster, node, kind, is_leader, now)
@@ -88,19 +85,16 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
                 found = classify_response(response, kind, is_forwarded=is_forwarded)
             if found is None:
                 nodes.mark_alive(response.node)
-                if nodes.leader is None and kind.led and REDIRECT in sent.target:
+                if nodes.leader is None and kind.led and sent.wants_redirect:
                     nodes.set_leader(response.node)
-                answer = (response.node, response.status, len(response.body))
-                logger.debug("%s %s on %s: %s, %d bytes", sent.method, sent.target, *answer)
+                if logger.isEnabledFor(logging.DEBUG):
+                    answer = (response.node, response.status, len(response.body))
+                    logger.debug("%s %s on %s: %s, %d bytes", sent.method, sent.target, *answer)
                 return response
             failed = found
         if failover is None:
             failover = _Failover(cluster, request)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
-
-
-def _without_redirect(request: Request) -> Request:
-    return request._replace(target=request.target.replace(REDIRECT, ""))
 
 
 class _Failover:
@@ -402,7 +396,7 @@ def _response_error(request: Request, response: Response) -> DatabaseError:
     """Return the error for a response that reports a failure, if nothing was applied."""
     if response.status == 200:
         return request_error_at(response.node, request_error_text(response.body) or "")
-    return http_error(response.status, _text(response), str(response.node), request.target)
+    return http_error(response.status, _text(response), str(response.node), request.path)
 
 
 def _final_error(request: Request, response: Response, cause: str, action: Action) -> DatabaseError:

@@ -8,7 +8,8 @@ from typing import NamedTuple
 from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
-from pyrqlite._protocol.messages import REQUEST, Item, Result, item
+from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InternalError
 
@@ -32,7 +33,7 @@ def dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     abort = item("SELECT json_extract('{}', ?)", [_ABORT])
     lead = [TAKE_LOCK, CLOCK, _KEEP_IN_MEMORY]
     count = len(lead) + len(items) + 1
-    answer = yield from send_repeatable(session, [*lead, *items, abort], f"{REQUEST}&transaction")
+    answer = yield from send_repeatable(session, [*lead, *items, abort], REQUEST)
     results = answer.results
     failed = results[-1].error if results else None
     is_complete = len(results) == count

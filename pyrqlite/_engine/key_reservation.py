@@ -17,7 +17,7 @@ from pyrqlite._plan.row_keys import (
     reservation,
     unkeyed_insert,
 )
-from pyrqlite._protocol.messages import REQUEST
+from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._sql.parameters import apply_templates
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement, cached, parse
@@ -48,7 +48,7 @@ def reserve_keys(session: Session, table: Table, count: int, after: int) -> Flow
 def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int | None]:
     """Reserve so many keys on the server, and return the one that follows them."""
     items = reservation(table, size, after)
-    answer = yield from send_repeatable(session, items, f"{REQUEST}&transaction")
+    answer = yield from send_repeatable(session, items, REQUEST)
     results = [result.check() for result in answer.results]
     following: int = results[-1].values[0][0]
     return following if results[-2].rows_affected and following < _LARGEST else None

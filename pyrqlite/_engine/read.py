@@ -17,7 +17,7 @@ from pyrqlite._plan.access import Access
 from pyrqlite._plan.columns import count_columns, known_columns, shows_columns
 from pyrqlite._plan.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.messages import EXPLAIN, QUERY, Answer, Item, Result, decode_rows, item
+from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, item
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
@@ -116,9 +116,10 @@ def _read_at_node(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[Outcome]:
     def send(items: Sequence[Item]) -> Flow[Answer]:
-        target = QUERY if len(items) == 1 else f"{QUERY}&transaction"
-        target += options.read_query
-        return send_statements(session, target, items, options.timeout, options.read_kind)
+        endpoint = options.read_endpoint
+        if len(items) > 1:
+            endpoint = endpoint._replace(is_transaction=True)
+        return send_statements(session, endpoint, items, options.timeout, options.read_kind)
 
     database = session.database
     cache = database.schema_cache
@@ -216,8 +217,8 @@ def _read_plain_at_node(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[Outcome]:
     # Only the server's parser recognizes an EXPLAIN.
-    target = EXPLAIN if query.statement.kind is StatementKind.EXPLAIN else QUERY
-    target += f"&transaction{options.read_query}"
+    is_explain = query.statement.kind is StatementKind.EXPLAIN
+    endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=is_explain)
     text = query.statement.text
     if (
         query.statement.kind is StatementKind.PRAGMA
@@ -227,7 +228,7 @@ def _read_plain_at_node(
     # PRAGMA index_list and its like do not notice by themselves that the schema has changed.
     items = [RELOAD_SCHEMA, item(text, query.values)]
     send = partial(
-        send_statements, session, target, timeout=options.timeout, kind=options.read_kind
+        send_statements, session, endpoint, timeout=options.timeout, kind=options.read_kind
     )
     results = yield from (snapshot or Snapshot()).send(send, items)
     return decode(results[-1])

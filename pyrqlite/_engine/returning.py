@@ -6,7 +6,7 @@ from pyrqlite._cluster.send import send_request
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._protocol.messages import PARSE, dumps, item, parse_answer
+from pyrqlite._protocol.messages import dumps, item, parse_answer
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import NotSupportedError, OperationalError
@@ -68,7 +68,10 @@ def _explain(session: Session, prepared: Prepared, text: str) -> Flow[str | None
 
 
 def _send_to_parser(session: Session, text: str, options: CallOptions) -> Flow[str]:
-    request = Request("POST", PARSE, dumps([text]), RequestKind.ADMIN, timeout=options.timeout)
+    parameters = {"norwrandom": True, "norwtime": True}
+    request = Request(
+        "POST", "/db/sql", dumps([text]), RequestKind.ADMIN, options.timeout, parameters
+    )
     try:
         answer = yield from send_request(session.cluster, request)
     except OperationalError as error:

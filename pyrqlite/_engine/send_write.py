@@ -30,7 +30,6 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import Retries
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.session import (
     PendingWrite,
     Session,
@@ -42,7 +41,8 @@ from pyrqlite._engine.transaction import tracking, versions
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
-from pyrqlite._protocol.messages import EXECUTE, REQUEST, Answer, Item, Result, first_error, item
+from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
 from pyrqlite.errors import (
     Attempt,
@@ -82,13 +82,17 @@ _HOLD_SECONDS = 0.5
 def send_write(
     session: Session,
     items: Sequence[Item],
-    target: str,
+    endpoint: Endpoint,
     timeout: float | None,
     notes: Sequence[Item],
     *,
+    begins_with_write: bool = False,
     makes_rowid: bool = False,
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
+
+    `begins_with_write` says that the first statement is an INSERT, UPDATE or DELETE, which takes SQLite's write
+    lock. If not, a statement of the driver takes it first.
 
     `makes_rowid` says that a single statement makes a rowid. If the answer was lost and the write was applied, the
     results have no rows: only the counts of a single statement (the rowid only if it made one row), and -1 for
@@ -97,24 +101,23 @@ def send_write(
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written.
     """
-    is_queued = "&queue" in target
-    is_idempotent = session.options.exactly_once and not is_queued
-    if not is_queued:
-        target += "&transaction"
-    lead = [] if _is_write(items[0]) else [versions.TAKE_LOCK]
+    is_idempotent = session.options.exactly_once and not endpoint.is_queued
+    if not endpoint.is_queued:
+        endpoint = endpoint._replace(is_transaction=True)
+    lead = [] if begins_with_write else [versions.TAKE_LOCK]
     schema = session.database.schema_cache.schema
     if schema is not None and schema.tracked:
         lead, notes = [tracking.BEGIN], [tracking.END, *notes]
-    request = _WriteRequest(target, lead, items, notes, timeout, makes_rowid)
+    request = _WriteRequest(endpoint, lead, items, notes, timeout, makes_rowid)
     began = time.monotonic()
     # Nobody sees an error of a queued write.
-    lacks_table = is_queued and schema is not None and VERSIONS not in schema.tables
+    lacks_table = endpoint.is_queued and schema is not None and VERSIONS not in schema.tables
     has_created = lacks_table or (is_idempotent and not session.database.has_idempotency_table)
     if has_created:
         yield from _create_write_tables(session)
     while True:
         try:
-            answer = yield from _send_once(session, request, is_idempotent, is_queued)
+            answer = yield from _send_once(session, request, is_idempotent)
         except _MissingTableError as missing:
             if has_created:
                 raise missing.error from None
@@ -137,7 +140,7 @@ def send_write(
 class _WriteRequest(NamedTuple):
     """The statements of a write, between those of the driver, and how to send them."""
 
-    target: str
+    endpoint: Endpoint
     lead: Sequence[Item]
     items: Sequence[Item]
     notes: Sequence[Item]
@@ -145,11 +148,9 @@ class _WriteRequest(NamedTuple):
     makes_rowid: bool
 
 
-def _send_once(
-    session: Session, request: _WriteRequest, is_idempotent: bool, is_queued: bool
-) -> Flow[Answer]:
+def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) -> Flow[Answer]:
     """Send a write, with an idempotency key if it `is_idempotent`, and note that its outcome is not known yet."""
-    target, lead, items, notes, timeout, _ = request
+    endpoint, lead, items, notes, timeout, _ = request
     write = IdempotentWrite(session, timeout) if is_idempotent else None
     pending_writes.set((PendingWrite(None if write is None else write.key, timeout),))
     try:
@@ -159,10 +160,10 @@ def _send_once(
                 session.database.note_write(None)
             return answer
         sent = [*lead, *items, *notes]
-        answer = yield from send_statements(session, target, sent, timeout, RequestKind.WRITE)
-        if "&wait" in target:
+        answer = yield from send_statements(session, endpoint, sent, timeout, RequestKind.WRITE)
+        if endpoint.waits:
             session.database.note_write(None)
-        return answer if is_queued else _own_results(session, request, answer, len(lead))
+        return answer if endpoint.is_queued else _own_results(session, request, answer, len(lead))
     except OutcomeUnknownError:
         session.database.note_write(None)  # the application will look whether it was applied
         raise
@@ -173,11 +174,6 @@ def _send_once(
     except (UnicodeEncodeError, NewerError, _HeldError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
-
-
-def _is_write(first: Item) -> bool:
-    text = first if isinstance(first, str) else first[0]
-    return text[:7].upper() in ("INSERT ", "UPDATE ", "DELETE ", "REPLACE")
 
 
 def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
@@ -280,7 +276,7 @@ def _create_tables(session: Session, tables: Iterable[str], *others: Item) -> Fl
     items += [*map(create, tables), *others]
     try:
         answer = yield from IdempotentWrite(session, session.options.timeout).send_until_answered(
-            f"{EXECUTE}{REDIRECT}", items
+            EXECUTE, items
         )
     except OutcomeUnknownError as error:
         raise OperationalError(
@@ -362,7 +358,7 @@ class IdempotentWrite:
         if len(items) == 1:
             notes = [item(_STORE_COUNTS[request.makes_rowid], [self.key]), *notes]
         try:
-            answer = yield from self.send_until_answered(request.target, [*lead, *items, *notes])
+            answer = yield from self.send_until_answered(request.endpoint, [*lead, *items, *notes])
         except OutcomeUnknownError:
             raise
         except Error:
@@ -384,7 +380,7 @@ class IdempotentWrite:
             # The keys are gone, and so is the only sign that the first attempt was applied.
             raise self._unknown(missing.error) from None
 
-    def send_until_answered(self, target: str, items: Sequence[Item]) -> Flow[Answer]:
+    def send_until_answered(self, endpoint: Endpoint, items: Sequence[Item]) -> Flow[Answer]:
         """Send a request that may be repeated without harm, until it is answered.
 
         Once an answer was lost, every failure to get one leaves the outcome unknown.
@@ -394,7 +390,7 @@ class IdempotentWrite:
             try:
                 return (
                     yield from send_statements(
-                        self._session, target, items, self._timeout, RequestKind.WRITE
+                        self._session, endpoint, items, self._timeout, RequestKind.WRITE
                     )
                 )
             except OperationalError as error:
@@ -412,7 +408,7 @@ class IdempotentWrite:
         """
         items = [item(_INVALIDATE_KEY, [self.key]), item(_READ_COUNTS, [self.key])]
         try:
-            answer = yield from self.send_until_answered(f"{REQUEST}&transaction{REDIRECT}", items)
+            answer = yield from self.send_until_answered(REQUEST, items)
             for result in answer.results:
                 result.check()
         except OutcomeUnknownError:

@@ -6,11 +6,9 @@ from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
-from urllib.parse import quote
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.send import (
-    REDIRECT,
     attempt_at,
     logger,
     request_error_at,
@@ -20,22 +18,14 @@ from pyrqlite._cluster.send import (
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
-from pyrqlite._protocol.messages import (
-    EXECUTE,
-    QUERY,
-    Answer,
-    Item,
-    dumps,
-    first_error,
-    parse_answer,
-)
+from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import InterfaceError, InternalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
 DEFAULT: Any = object()
-_LINEARIZABLE = "&level=linearizable"
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
 
 
@@ -51,7 +41,7 @@ class CallOptions:
     queue: bool = False
     wait: bool = False
     freeze: bool = True
-    read_query: str = field(default="", init=False)
+    read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the file of a local node may answer.
     allows_local: bool = field(default=False, init=False)
@@ -64,24 +54,20 @@ class CallOptions:
             )
         kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
         object.__setattr__(self, "read_kind", kind)
-        object.__setattr__(self, "read_query", self._read_query())
+        object.__setattr__(self, "read_endpoint", self._read_endpoint())
         allows_local = (self.level or "none").lower() == "none" and self.freshness is None
         object.__setattr__(self, "allows_local", allows_local)
 
-    def _read_query(self) -> str:
-        query = ""
-        if self.level is not None:
-            if self.level.lower() not in LEVELS:
-                raise InterfaceError(f"level {self.level!r} is none of {', '.join(LEVELS)}")
-            query += f"&level={self.level.lower()}"
-        if self.freshness is not None:
-            query += f"&freshness={quote(duration(self.freshness))}"
-        if self.freshness_strict:
-            if self.freshness is None:
-                raise InterfaceError("freshness_strict needs freshness")
-            query += "&freshness_strict"
-        # A node that is not the leader any more redirects the driver to the new one.
-        return query + REDIRECT if self.read_kind is RequestKind.READ else query
+    def _read_endpoint(self) -> Endpoint:
+        level = None if self.level is None else self.level.lower()
+        if level is not None and level not in LEVELS:
+            raise InterfaceError(f"level {self.level!r} is none of {', '.join(LEVELS)}")
+        freshness = None if self.freshness is None else duration(self.freshness)
+        if self.freshness_strict and freshness is None:
+            raise InterfaceError("freshness_strict needs freshness")
+        return QUERY._replace(
+            level=level, freshness=freshness, is_strict=bool(self.freshness_strict)
+        )
 
     def replace(self, **changes: Any) -> CallOptions:
         """Return these options with the changes that are not DEFAULT."""
@@ -193,7 +179,11 @@ class Session:
 
 
 def send_statements(
-    session: Session, target: str, items: Sequence[Item], timeout: float | None, kind: RequestKind
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
 ) -> Flow[Answer]:
     """Send statements and return the answer.
 
@@ -202,19 +192,27 @@ def send_statements(
     capabilities = session.database.capabilities
     if not capabilities.is_supported:
         raise capabilities.too_old()
-    if _LINEARIZABLE in target and not capabilities.has_linearizable_reads:
-        target = target.replace(_LINEARIZABLE, "&level=strong")
-    request = Request("POST", target, dumps(items), kind, timeout)
+    if endpoint.level == "linearizable" and not capabilities.has_linearizable_reads:
+        endpoint = endpoint._replace(level="strong")
+    request = Request(
+        "POST",
+        endpoint.path,
+        dumps(items),
+        kind,
+        timeout,
+        endpoint.parameters(),
+        wants_redirect=kind.led,
+    )
     if session.cluster.log_values:
-        logger.debug("%s %s: %s", request.method, target, (request.body or b"").decode())
+        logger.debug("%s %s: %s", request.method, request.target, (request.body or b"").decode())
     answered = yield from send_request(session.cluster, request)
     version = answered.headers.get("x-rqlite-version", "") or ""
     if version not in capabilities.headers:
         capabilities.note_header(version)
-    was_weak = _LINEARIZABLE in target and not capabilities.has_linearizable_reads
+    was_weak = endpoint.level == "linearizable" and not capabilities.has_linearizable_reads
     if kind.repeatable and (was_weak or not capabilities.is_supported):
         # Only this answer has shown that the node is old.
-        return (yield from send_statements(session, target, items, timeout, kind))
+        return (yield from send_statements(session, endpoint, items, timeout, kind))
     try:
         answer = parse_answer(answered.body)
     except InternalError as error:
@@ -228,18 +226,20 @@ def send_statements(
             raise request_error_at(answered.node, answer.error)
         raise unknown_outcome(answered.node, f"200 {answer.error}")
     results = answer.results
-    if len(results) != len(items) and first_error(results) is None and "&queue" not in target:
+    if len(results) != len(items) and first_error(results) is None and not endpoint.is_queued:
         raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
     return answer
 
 
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
-    target = f"{QUERY}&transaction&level={level}{REDIRECT}"
-    return send_statements(session, target, items, session.options.timeout, RequestKind.READ)
+    endpoint = QUERY._replace(is_transaction=True, level=level)
+    return send_statements(session, endpoint, items, session.options.timeout, RequestKind.READ)
 
 
-def send_repeatable(session: Session, items: Sequence[Item], target: str = EXECUTE) -> Flow[Answer]:
+def send_repeatable(
+    session: Session, items: Sequence[Item], endpoint: Endpoint = EXECUTE
+) -> Flow[Answer]:
     """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost."""
-    target, timeout = f"{target}{REDIRECT}", session.options.timeout
-    return send_statements(session, target, items, timeout, RequestKind.REPEATABLE_WRITE)
+    timeout = session.options.timeout
+    return send_statements(session, endpoint, items, timeout, RequestKind.REPEATABLE_WRITE)

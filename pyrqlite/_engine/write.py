@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.foreign_keys import refuse_actions
 from pyrqlite._engine.key_reservation import (
@@ -37,18 +36,8 @@ from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.regions import SCHEMA
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, next_key
-from pyrqlite._protocol.messages import (
-    EXECUTE,
-    EXECUTE_RETURNING,
-    PARSED,
-    UNTOUCHED,
-    Answer,
-    Item,
-    Result,
-    decode_rows,
-    first_error,
-    item,
-)
+from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
+from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, first_error, item
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind, checked
@@ -127,18 +116,25 @@ def write_prepared(session: Session, prepared: Prepared, options: CallOptions) -
     if statement.verb == "VACUUM":
         yield from retry_missing_table(session, VERSIONS, lambda: _vacuum(session, statement.text))
         return Outcome()
-    text, target, packed = statement.text, EXECUTE, None
+    text, endpoint, packed = statement.text, EXECUTE, None
     returns = statement.returning is not None and not options.queue
     if returns:
         text, packed = yield from returning_text(session, prepared, options)
-        target = EXECUTE_RETURNING
+        endpoint = EXECUTE_RETURNING
     access = DEFINITION  # maintenance and a PRAGMA do not depend on the schema
     if statement.kind is StatementKind.WRITE:
         access = access_of(prepared.completed, prepared.given, schema)
     has_rowid = not returns and makes_rowid(statement, schema)
     items = [item(text, prepared.values)]
     answer = yield from _send(
-        session, items, options, access, schema, target, makes_rowid=has_rowid
+        session,
+        items,
+        options,
+        access,
+        schema,
+        endpoint,
+        begins_with_write=statement.kind is StatementKind.WRITE,
+        makes_rowid=has_rowid,
     )
     if options.queue:
         return Outcome()
@@ -228,7 +224,7 @@ def write_many(
         return Outcome(rowcount=0)
     access = access_of_rows(prepared)(prepared.schema)
     with detect_taken_key(keyed):
-        answer = yield from _send(session, items, options, access, schema)
+        answer = yield from _send(session, items, options, access, schema, begins_with_write=True)
         if options.queue:
             return Outcome()
         check_all(answer.results)
@@ -330,7 +326,14 @@ def write_script(
         prepared = yield from prepare(session, statement, None, options, schema)
         items.append(item(prepared.statement.text, prepared.values))
     if items:
-        answer = yield from _send(session, items, options, DEFINITION, None)
+        answer = yield from _send(
+            session,
+            items,
+            options,
+            DEFINITION,
+            None,
+            begins_with_write=statements[0].kind is StatementKind.WRITE,
+        )
         check_all(answer.results)
         session.database.expire_schema()
         for statement, result in zip(statements, answer.results, strict=False):
@@ -344,17 +347,15 @@ def _send(
     options: CallOptions,
     access: Access,
     schema: Schema | None,
-    target: str = EXECUTE,
+    endpoint: Endpoint = EXECUTE,
     *,
+    begins_with_write: bool,
     makes_rowid: bool = False,
 ) -> Flow[Answer]:
     if not options.freeze:
-        target = target.replace(UNTOUCHED, "").replace(PARSED, "")
-    target += REDIRECT
+        endpoint = endpoint._replace(is_rewritten=True)
     if options.queue:
-        target += "&queue"
-        if options.wait:
-            target += "&wait"
+        endpoint = endpoint._replace(is_queued=True, waits=bool(options.wait))
     time = session.database.schema_cache.time_of(schema)
     relies_on_schema = schema is not None and SCHEMA not in access.write_set
     observed = {SCHEMA: time} if relies_on_schema and not options.queue else {}
@@ -363,7 +364,15 @@ def _send(
     )
     if options.queue:  # it is applied even if its notes fail
         notes.append(versions.note_everything_if_newer(time))
-    return send_write(session, items, target, options.timeout, notes, makes_rowid=makes_rowid)
+    return send_write(
+        session,
+        items,
+        endpoint,
+        options.timeout,
+        notes,
+        begins_with_write=begins_with_write,
+        makes_rowid=makes_rowid,
+    )
 
 
 def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
@@ -374,6 +383,7 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
 
 def _note_all(session: Session, timeout: float | None) -> Flow[None]:
     notes = checked_notes(session, DEFINITION.write_set, {})
-    target = f"{EXECUTE}{REDIRECT}"
-    answer = yield from send_write(session, [versions.TAKE_LOCK], target, timeout, notes)
+    answer = yield from send_write(
+        session, [versions.TAKE_LOCK], EXECUTE, timeout, notes, begins_with_write=True
+    )
     check_all(answer.results)

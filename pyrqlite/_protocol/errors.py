@@ -139,8 +139,7 @@ _PERMISSIONS = {
 }
 
 
-def _access_denied(said: str, node: str, target: str) -> errors.AccessDeniedError:
-    path = target.partition("?")[0]
+def _access_denied(said: str, node: str, path: str) -> errors.AccessDeniedError:
     permission = _PERMISSIONS.get(path)
     if permission is None:
         lacking = "a permission"
@@ -158,8 +157,8 @@ def _access_denied(said: str, node: str, target: str) -> errors.AccessDeniedErro
     return error
 
 
-def http_error(status: int, body: str, node: str, target: str = "") -> errors.DatabaseError:
-    """Return the error for an answer whose status is not a success; `target` is the path of the request."""
+def http_error(status: int, body: str, node: str, path: str = "") -> errors.DatabaseError:
+    """Return the error for an answer whose status is not a success; `path` is that of the request."""
     said = body.strip()
     error: errors.DatabaseError
     if status == 500 and "unsupported value" in said:
@@ -168,7 +167,7 @@ def http_error(status: int, body: str, node: str, target: str = "") -> errors.Da
             "Read the value as CAST(... AS TEXT)"
         )
     elif status == 401:
-        error = _access_denied(said, node, target)
+        error = _access_denied(said, node, path)
     elif status == 400 and "HTTP request to an HTTPS server" in said:
         error = errors.OperationalError(f"{node} takes only HTTPS: write https:// in its address")
     elif status == 400:

@@ -1,4 +1,4 @@
-"""The messages of rqlite's API: its paths, statements as JSON, and their results.
+"""The messages of rqlite's API: statements as JSON, and their results.
 
 JSON is written and read by orjson if it is installed, otherwise by the standard library. Both give the same values.
 `dumps` raises UnicodeEncodeError for texts with lone surrogates.
@@ -23,17 +23,6 @@ except ImportError:
 
 Rows = list[tuple[Any, ...]]
 Item = str | list[Any]
-
-# The server must not replace clocks and random numbers: it damages statements, and the driver has done it.
-PARSED = "&norwrandom&norwtime"
-# Only RETURNING and EXPLAIN need the server's parser, which fails for some statements.
-UNTOUCHED = f"{PARSED}&noparse"
-EXECUTE = f"/db/execute?blob_array{UNTOUCHED}"
-EXECUTE_RETURNING = f"/db/execute?blob_array{PARSED}"
-QUERY = f"/db/query?blob_array{UNTOUCHED}"
-REQUEST = f"/db/request?blob_array{PARSED}"
-EXPLAIN = f"/db/query?blob_array{PARSED}"
-PARSE = "/db/sql?norwrandom&norwtime"
 
 
 def item(text: str, values: Sequence[Value] = ()) -> Item:

@@ -7,8 +7,10 @@ and sends or throws the outcome into the flow, as the step's class says.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, TypeVar
+from urllib.parse import quote
 
 from pyrqlite.node import Node
 
@@ -69,28 +71,46 @@ class Download(Protocol):
         """Take the next bytes; raises LocalFailure."""
 
 
+# Those of a URL. True is a flag without a value; False and None are left out.
+Parameters = Mapping[str, str | bool | None]
 Watch = Callable[[], Any]  # returns a bool, or an awaitable of one
 
 
 class Request(NamedTuple):
-    """One HTTP request, to any node.
-
-    `timeout`: for how many seconds the node may send nothing; None waits for ever. `upload` replaces the body,
-    `download` takes that of the response. `until`: the deadline of the call, by time.monotonic(). `watch` is set by
-    runners: while the node does not answer, a transport calls it from time to time (event loops await it), and
-    raises NodeUnresponsive if it returns False. `is_anonymous`: it is sent without the credentials.
-    """
+    """One HTTP request, to any node."""
 
     method: str
-    target: str
+    path: str
     body: bytes | None
     kind: RequestKind
+    # For how many seconds the node may send nothing; None waits for ever.
     timeout: float | None
+    parameters: Parameters = MappingProxyType({})
+    # A follower answers by a redirect and does not forward the request. Only that proves that it was not applied.
+    wants_redirect: bool = False
+    # It replaces `body`.
     upload: Upload | None = None
+    # It takes the body of the response.
     download: Download | None = None
+    # The deadline of the call, by time.monotonic().
     until: float | None = None
+    # The request is sent without the credentials.
     is_anonymous: bool = False
+    # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
+    # and raises NodeUnresponsive if it returns False.
     watch: Watch | None = None
+
+    @property
+    def target(self) -> str:
+        """The path and the query, for the first line of the request."""
+        query = [
+            name if value is True else f"{name}={quote(value)}"
+            for name, value in self.parameters.items()
+            if value
+        ]
+        if self.wants_redirect:
+            query.append("redirect")
+        return f"{self.path}?{'&'.join(query)}" if query else self.path
 
 
 class Headers(Protocol):

@@ -18,9 +18,9 @@ from itertools import chain
 from typing import Any
 
 from pyrqlite._cluster.node_info import NodeInfo
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.session import send_statements
-from pyrqlite._protocol.messages import EXECUTE, Item, item
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.messages import Item, item
 from pyrqlite._transport.io import RequestKind
 from pyrqlite._verify.report import ComparedNode, ComparedRow, Report, TableReport
 from pyrqlite._verify.tables import COPY, SCHEMA, ComparedTable, Key, Sql, end_of_piece, find_tables
@@ -31,7 +31,7 @@ from pyrqlite.options import Options, resolve
 
 ComparedRows = list[tuple[Any, ...]]
 
-_TARGET = f"{EXECUTE}&transaction{REDIRECT}"
+_ENDPOINT = EXECUTE._replace(is_transaction=True)
 
 
 def verify(
@@ -295,7 +295,7 @@ class _Comparison:
         session = self._connection.session
         timeout = self._connection.options.timeout
         answer = self._connection.run(
-            send_statements(session, _TARGET, list(items), timeout, RequestKind.REPEATABLE_WRITE)
+            send_statements(session, _ENDPOINT, list(items), timeout, RequestKind.REPEATABLE_WRITE)
         )
         for result in answer.results:
             result.check()

@@ -6,13 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import BinaryIO
 
-from pyrqlite._cluster.send import REDIRECT, send_request, unknown_outcome
+from pyrqlite._cluster.send import send_request, unknown_outcome
 from pyrqlite._engine.session import Session, send_statements
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._engine.write import invalidate_transactions
 from pyrqlite._plan.driver_tables import CREATE, VERSIONS, create
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, REQUEST
 from pyrqlite._protocol.errors import request_error
-from pyrqlite._protocol.messages import EXECUTE, QUERY, REQUEST, Item, parse_answer
+from pyrqlite._protocol.messages import Item, parse_answer
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
 from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
@@ -32,8 +33,9 @@ _FORMS = ("binary", "delete", "sql")
 _NOTHING = b"-- pyrqlite looks for the leader"
 # What a node answers with status 500 if it has loaded nothing.
 _NOT_LOADED = ("store not open", "store not ready", "timed out enqueuing operation")
-_LOAD = "/db/load?timeout=30s&redirect"
-_EXECUTE = f"{EXECUTE}{REDIRECT}"
+_LOAD = Request(
+    "POST", "/db/load", None, RequestKind.WRITE, None, {"timeout": "30s"}, wants_redirect=True
+)
 
 
 @dataclass(frozen=True)
@@ -57,13 +59,24 @@ class BackupFormat:
         if isinstance(self.tables, str):
             raise InterfaceError("`tables` must be a list of names")
 
-    @property
-    def target(self) -> str:
-        if self.fmt == "sql":  # the driver makes the SQL from a binary backup
-            return BackupFormat().target
-        # The driver compresses: a follower that forwards a compressed backup does not end its answer.
-        flags = [f"fmt={self.fmt}"] + ["vacuum"] * self.vacuum
-        return f"/db/backup?{'&'.join(flags)}"
+    def request(self, *, is_for_leader: bool = True) -> Request:
+        """Return the request for such a backup."""
+        # The driver makes SQL from a binary backup. It also compresses: a follower that forwards a compressed
+        # backup does not end its answer.
+        parameters: dict[str, str | bool] = {
+            "fmt": "binary" if self.fmt == "sql" else self.fmt,
+            "vacuum": bool(self.vacuum),
+            "noleader": not is_for_leader,
+        }
+        return Request(
+            "GET",
+            "/db/backup",
+            None,
+            RequestKind.ADMIN,
+            None,
+            parameters,
+            wants_redirect=is_for_leader,
+        )
 
 
 def backup(
@@ -77,8 +90,7 @@ def backup(
     """Copy the leader's database, or that of the node `at`, to a file; return the number of bytes."""
     download = FileDownload(file, progress, compress=form.compress and form.fmt != "sql")
     timeout = call_timeout(session, timeout)
-    target = form.target + ("&redirect" if at is None else "&noleader")
-    request = Request("GET", target, None, RequestKind.ADMIN, timeout, download=download)
+    request = form.request(is_for_leader=at is None)._replace(timeout=timeout, download=download)
     yield from send_to(session, at, request)
     download.finish()
     return download.done
@@ -88,14 +100,18 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
     """Replace the database by a SQLite file, or run a file of SQL."""
     source, timeout = upload.source, call_timeout(session, timeout)
     yield from _find_leader(session, timeout)
-    request = Request("POST", _LOAD, None, RequestKind.WRITE, timeout, upload=upload)
+    request = _LOAD._replace(timeout=timeout, upload=upload)
     if source.script is not None:
         if source.script.settings or source.script.has_transactions:
             # /db/load stops at the first error, and a second request might come late or never. /db/execute goes on
             # after an error, so one entry of the log runs the file and restores the settings. It also ends a
             # transaction that failed, which /db/load of rqlite 8.31 leaves open.
             cleanup = yield from _cleanup(session, source.script, timeout)
-            request = request._replace(target=_EXECUTE, upload=StatementsUpload(upload, cleanup))
+            request = request._replace(
+                path=EXECUTE.path,
+                parameters=EXECUTE.parameters(),
+                upload=StatementsUpload(upload, cleanup),
+            )
         yield from _drop_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
     try:
         _check_loaded((yield from send_request(session.cluster, request)), source)
@@ -108,7 +124,7 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
 
 
 def _find_leader(session: Session, timeout: float | None) -> Flow[None]:
-    request = Request("POST", _LOAD, _NOTHING, RequestKind.ADMIN, timeout)
+    request = _LOAD._replace(body=_NOTHING, kind=RequestKind.ADMIN, timeout=timeout)
     try:
         yield from send_request(session.cluster, request)
     except NoLeaderError as error:
@@ -127,7 +143,7 @@ def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flo
         return rollback
     answer = yield from send_statements(
         session,
-        f"{QUERY}&level=weak{REDIRECT}",
+        QUERY._replace(level="weak"),
         ["PRAGMA foreign_keys"],
         timeout,
         RequestKind.READ,
@@ -149,9 +165,8 @@ def _drop_own_tables(session: Session, tables: Sequence[str], timeout: float | N
         CLOCK,
         *(f"DROP TABLE IF EXISTS {t}" for t in tables),
     ]
-    target = f"{REQUEST}&transaction{REDIRECT}"
     answer = yield from send_statements(
-        session, target, items, timeout, RequestKind.REPEATABLE_WRITE
+        session, REQUEST, items, timeout, RequestKind.REPEATABLE_WRITE
     )
     for result in answer.results:
         result.check()

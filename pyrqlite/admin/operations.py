@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from typing import Any, TypeVar
-from urllib.parse import quote
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness, document, listed_nodes, node_info
 from pyrqlite._cluster.send import send_request, unknown_outcome
@@ -13,7 +12,15 @@ from pyrqlite._engine.session import Session, call_options
 from pyrqlite._engine.write import write_script
 from pyrqlite._protocol.errors import http_error
 from pyrqlite._sql.statement import parse
-from pyrqlite._transport.io import Flow, Request, RequestKind, Response, Send, TransportError
+from pyrqlite._transport.io import (
+    Flow,
+    Parameters,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    TransportError,
+)
 from pyrqlite.errors import (
     AccessDeniedError,
     InterfaceError,
@@ -29,19 +36,20 @@ from pyrqlite.options import duration
 E = TypeVar("E", bound=Exception)
 NodeChoice = str | NodeInfo | None
 
-_REMOVE = "/remove?timeout=30s&redirect"
-
 
 def nodes(session: Session, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
     """Return all nodes, voters or not; each has `wait` seconds to answer the node that lists them."""
-    target = f"/nodes?ver=2&nonvoters&timeout={duration(wait)}"
-    return listed_nodes((yield from _get(session, None, target, timeout)))
+    response = yield from _get(
+        session, None, "/nodes", {"ver": "2", "nonvoters": True, "timeout": duration(wait)}, timeout
+    )
+    return listed_nodes(response)
 
 
 def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInfo]:
     """Return the leader; raise NoLeaderError if there is none."""
-    target = f"/leader?timeout={duration(wait)}"
-    found = document((yield from _get(session, None, target, timeout)))
+    found = document(
+        (yield from _get(session, None, "/leader", {"timeout": duration(wait)}, timeout))
+    )
     if not isinstance(found, dict):
         raise InternalError(
             f"the leader is not described as rqlite does: {found!r}; check the address"
@@ -51,17 +59,16 @@ def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInf
 
 def status(session: Session, at: NodeChoice, key: str | None, timeout: float | None) -> Flow[Any]:
     """Return what a node reports about itself, or the part of it at the dotted path `key`."""
-    target = "/status" if key is None else f"/status?key={quote(key)}"
-    return document((yield from _get(session, at, target, timeout)))
+    return document((yield from _get(session, at, "/status", {"key": key}, timeout)))
 
 
 def ready(
     session: Session, at: NodeChoice, sync: bool, wait: float, timeout: float | None
 ) -> Flow[Readiness]:
     """Return whether a node serves requests, and with `sync` has applied the log."""
-    target = f"/readyz?timeout={duration(wait)}" + ("&sync" if sync else "")
+    parameters: Parameters = {"timeout": duration(wait), "sync": bool(sync)}
     try:
-        response = yield from _get(session, at, target, timeout)
+        response = yield from _get(session, at, "/readyz", parameters, timeout)
     except OperationalError as error:
         if error.http_status != 503 or error.body is None:
             raise
@@ -72,8 +79,16 @@ def ready(
 def step_down(session: Session, to: str | None, wait: bool, timeout: float | None) -> Flow[None]:
     """Transfer the leadership to the node with the id `to`, or to any."""
     body = None if to is None else json.dumps({"id": to}).encode()
-    target = "/leader?timeout=30s&redirect" + ("&wait" if wait else "")
-    request = Request("POST", target, body, RequestKind.WRITE, call_timeout(session, timeout))
+    parameters: Parameters = {"timeout": "30s", "wait": bool(wait)}
+    request = Request(
+        "POST",
+        "/leader",
+        body,
+        RequestKind.WRITE,
+        call_timeout(session, timeout),
+        parameters,
+        wants_redirect=True,
+    )
     try:
         yield from send_request(session.cluster, request)
     except OutcomeUnknownError as error:
@@ -117,7 +132,15 @@ def remove_node(session: Session, id: str, wait: float, timeout: float | None) -
             f"the cluster has no node with the id {id!r}: there are {', '.join(sorted(known))}"
         )
     body = json.dumps({"id": id}).encode()
-    request = Request("DELETE", _REMOVE, body, RequestKind.ADMIN, call_timeout(session, timeout))
+    request = Request(
+        "DELETE",
+        "/remove",
+        body,
+        RequestKind.ADMIN,
+        call_timeout(session, timeout),
+        {"timeout": "30s"},
+        wants_redirect=True,
+    )
     yield from send_request(session.cluster, request)
 
 
@@ -129,8 +152,10 @@ def snapshot(
         raise InterfaceError(
             f"trailing_logs={trailing_logs} is not a number of log entries: pass 0 or more"
         )
-    target = f"/snapshot?trailing_logs={trailing_logs}"
-    request = Request("POST", target, None, RequestKind.ADMIN, call_timeout(session, timeout))
+    parameters = {"trailing_logs": str(trailing_logs)}
+    request = Request(
+        "POST", "/snapshot", None, RequestKind.ADMIN, call_timeout(session, timeout), parameters
+    )
     try:
         yield from send_to(session, at, request)
     except OperationalError as error:
@@ -179,7 +204,7 @@ def send_to_node(node: Node, request: Request) -> Flow[Response]:
         raise error from failure
     if response.status != 200:
         text = response.body.decode(errors="replace")
-        raise http_error(response.status, text, str(node), request.target)
+        raise http_error(response.status, text, str(node), request.path)
     return response
 
 
@@ -203,6 +228,10 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
     return node
 
 
-def _get(session: Session, at: NodeChoice, target: str, timeout: float | None) -> Flow[Response]:
-    request = Request("GET", target, None, RequestKind.ADMIN, call_timeout(session, timeout))
+def _get(
+    session: Session, at: NodeChoice, path: str, parameters: Parameters, timeout: float | None
+) -> Flow[Response]:
+    request = Request(
+        "GET", path, None, RequestKind.ADMIN, call_timeout(session, timeout), parameters
+    )
     return send_to(session, at, request)

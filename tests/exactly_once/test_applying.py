@@ -21,12 +21,13 @@ from pyrqlite._engine.send_write import send_write
 from pyrqlite._engine.session import Session, call_options
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
-from pyrqlite._protocol.messages import EXECUTE, Answer
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.messages import Answer
 from pyrqlite._transport.io import AnswerLost, NotSent
 from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader, results, session
 
 WRITE = "UPDATE t SET n = n + 1"
-TARGET = f"{EXECUTE}&redirect"
+TARGET = "/db/execute?blob_array&norwrandom&norwtime&noparse"
 CHANGED = {"rows_affected": 1, "last_insert_id": 9}
 TAKEN = results({"error": f"UNIQUE constraint failed: {IDEMPOTENCY_KEYS}.id"})
 REFUSED = results({"rows_affected": 1}, {"error": "CHECK constraint failed: n < 5"})
@@ -62,7 +63,9 @@ def prepared(tries: int = 3, **options: Any) -> Session:
 def play(
     nodes: Nodes, items: Sequence[Any] = (WRITE,), made: Session | None = None, **more: Any
 ) -> Answer:
-    flow = send_write(made or prepared(), list(items), TARGET, 3.0, (), **more)
+    flow = send_write(
+        made or prepared(), list(items), EXECUTE, 3.0, (), begins_with_write=True, **more
+    )
     try:
         return nodes.run(flow)
     finally:
@@ -93,12 +96,21 @@ class TestSending:
         answer = play(nodes, made=session())
         assert counts_of(answer) == [(1, 9)]
         assert [(s.request.target, s.statements) for s in nodes.sent] == [
-            (f"{TARGET}&transaction", [WRITE])
+            (f"{TARGET}&transaction&redirect", [WRITE])
         ]
 
     def test_queued_writes_carry_no_id(self) -> None:
         nodes = Nodes(results(CHANGED))
-        nodes.run(send_write(prepared(), [WRITE], f"{TARGET}&queue", 3.0, ()))
+        nodes.run(
+            send_write(
+                prepared(),
+                [WRITE],
+                EXECUTE._replace(is_queued=True),
+                3.0,
+                (),
+                begins_with_write=True,
+            )
+        )
         assert nodes.sent[0].statements == [WRITE]
 
     def test_the_id_goes_first_and_the_counts_last(self) -> None:
@@ -129,7 +141,7 @@ class TestSending:
         nodes = Nodes(applied(CHANGED), applied(CHANGED))
         made = prepared()
         for _ in range(2):
-            nodes.run(send_write(made, [WRITE], TARGET, None, ()))
+            nodes.run(send_write(made, [WRITE], EXECUTE, None, (), begins_with_write=True))
         assert len(sent_keys(nodes)) == 2
 
     def test_own_failure_is_the_answer(self) -> None:
@@ -168,7 +180,7 @@ class TestTable:
         nodes = Nodes(CREATED, applied(CHANGED), applied(CHANGED))
         made = self.fresh()
         for _ in range(2):
-            nodes.run(send_write(made, [WRITE], TARGET, None, ()))
+            nodes.run(send_write(made, [WRITE], EXECUTE, None, (), begins_with_write=True))
         assert [sent.statements[0][:12] for sent in nodes.sent[:1]] == ["CREATE TABLE"]
         assert "redirect" in nodes.sent[0].request.target
 
@@ -214,7 +226,7 @@ class TestTable:
         made.database.trimmed_at = None
         nodes = Nodes(results({}, {}, CHANGED, {}), applied(CHANGED))
         for _ in range(2):
-            answer = nodes.run(send_write(made, [WRITE], TARGET, None, ()))
+            answer = nodes.run(send_write(made, [WRITE], EXECUTE, None, (), begins_with_write=True))
             assert counts_of(answer) == [(1, 9)]
         first, second = (sent.statements for sent in nodes.sent)
         mark, trim, *_ = first
@@ -336,7 +348,7 @@ class TestInvalidation:
         nodes = Nodes(LOST, REFUSED, fault, fault, invalidated(stored))
         answer = play(nodes)
         assert (answer.results[0].error is None) is (stored is not None)
-        assert len({sent.request for sent in nodes.sent[2:]}) == 1
+        assert len({(sent.request.target, sent.request.body) for sent in nodes.sent[2:]}) == 1
 
     @pytest.mark.parametrize("before", [REFUSED, TAKEN])
     def test_invalidation_that_is_never_answered(self, before: Reply) -> None:

@@ -502,7 +502,7 @@ class TestClusters:
 def forwarded(follower: RqlitedNode, leader: RqlitedNode, form: BackupFormat) -> bytes:
     """What a client gets by a follower whose leader is killed meanwhile."""
     client = http.client.HTTPConnection(follower.http_address, timeout=30)
-    client.request("GET", form.target)
+    client.request("GET", form.request().target)
     response = client.getresponse()
     assert response.status == 200
     data = response.read(10_000)

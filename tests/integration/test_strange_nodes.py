@@ -16,8 +16,8 @@ import pytest
 from pyrqlite import Connection, OperationalError
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import find_leader
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.session import send_statements
+from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.node import Node
@@ -32,9 +32,8 @@ Answer = tuple[int, dict[str, str], bytes]
 
 def write(connection: Connection) -> None:
     """Send a write, and nothing else."""
-    target = f"/db/execute?x{REDIRECT}"
     connection.run(
-        send_statements(connection.session, target, ["DELETE FROM t"], 3.0, RequestKind.WRITE)
+        send_statements(connection.session, EXECUTE, ["DELETE FROM t"], 3.0, RequestKind.WRITE)
     )
 
 

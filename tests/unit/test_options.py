@@ -325,9 +325,9 @@ class TestChecks:
     @pytest.mark.parametrize("level", [*LEVELS, "Weak", None])
     def test_levels(self, level: str | None) -> None:
         assert options(level=level).level == level
-        expected = "" if level is None else f"&level={level.lower()}"
-        expected += "" if level in ("none", "auto") else "&redirect"
-        assert CallOptions(level=level).read_query == expected
+        call = CallOptions(level=level)
+        assert call.read_endpoint.level == (level and level.lower())
+        assert call.read_kind.led == (level not in ("none", "auto"))
 
     def test_levels_that_are_none(self) -> None:
         with pytest.raises(InterfaceError, match="weak"):
@@ -367,7 +367,11 @@ class TestChecks:
         with pytest.raises(InterfaceError):
             CallOptions(freshness_strict=True)
         strict = CallOptions(level="none", freshness="2s", freshness_strict=True)
-        assert strict.read_query == "&level=none&freshness=2s&freshness_strict"
+        assert strict.read_endpoint.parameters().items() >= {
+            ("level", "none"),
+            ("freshness", "2s"),
+            ("freshness_strict", True),
+        }
 
     @pytest.mark.parametrize("name", ["retry", "exactly_once_retry"])
     def test_policies_that_cannot_be_followed(self, name: str) -> None:

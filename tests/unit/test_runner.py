@@ -12,9 +12,10 @@ import pytest
 from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import with_deadline
-from pyrqlite._cluster.send import REDIRECT, send_request
+from pyrqlite._cluster.send import send_request
 from pyrqlite._engine.send_write import send_write
 from pyrqlite._forks import with_lock
+from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import (
     AnswerLost,
@@ -35,7 +36,7 @@ from tests.unit.nodes import Answering, Nodes, attempts, cluster, no_leader, res
 
 NODES = [Node("http", name, 4001) for name in "abc"]
 GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
-WRITE = Request("POST", f"/db/execute?{REDIRECT}", b"[]", RequestKind.WRITE, 3.0)
+WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, 3.0, wants_redirect=True)
 OK = results({"rows_affected": 1})
 
 
@@ -179,7 +180,7 @@ class TestDeadline:
         made = session(exactly_once=True, exactly_once_retry=attempts(9))
         made.database.has_idempotency_table = True
         nodes = Slow(clock, AnswerLost("gone"), AnswerLost("gone"))
-        flow = send_write(made, ["INSERT"], f"/db/execute?x{REDIRECT}", 3.0, ())
+        flow = send_write(made, ["INSERT"], EXECUTE, 3.0, (), begins_with_write=True)
         with pytest.raises(OutcomeUnknownError) as caught:
             nodes.play(with_deadline(flow, 1.5, clock))
         assert len(caught.value.attempts) >= 2

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _SECONDS = 0.5
 _PAUSE_SECONDS = 1.0
 _SEARCH_SECONDS = 10.0
-_PATH = Request("GET", "/status?key=store.sqlite3.path", None, RequestKind.ADMIN, _SECONDS)
+_PATH = Request("GET", "/status", None, RequestKind.ADMIN, _SECONDS, {"key": "store.sqlite3.path"})
 
 
 def read_local(

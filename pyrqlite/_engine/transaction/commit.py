@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
@@ -16,7 +15,9 @@ from pyrqlite._engine.transaction.transaction import Log, Observation
 from pyrqlite._engine.write import check_all
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._plan.regions import SCHEMA
-from pyrqlite._protocol.messages import EXECUTE, Answer, Item, Result
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite._sql.statement import StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError, ProgrammingError, SerializationError
 
@@ -96,7 +97,8 @@ def _send_writes(session: Session, log: Log, items: Sequence[Item]) -> Flow[Answ
 
     After `_ATTEMPTS_BEFORE_HOLD` a hold keeps the other clients from writing meanwhile.
     """
-    target, timeout = f"{EXECUTE}{REDIRECT}", session.options.timeout
+    timeout = session.options.timeout
+    begins_with_write = parse(log.writes[0].statement).kind is StatementKind.WRITE
     has_hold = False
     try:
         for attempt in range(_MOST_ATTEMPTS):
@@ -107,7 +109,14 @@ def _send_writes(session: Session, log: Log, items: Sequence[Item]) -> Flow[Answ
                 yield from _validate(session, log)
             notes = checked_notes(session, log.written, log.observed(), waits=not has_hold)
             with suppress(NewerError):
-                answer = yield from send_write(session, items, target, timeout, notes)
+                answer = yield from send_write(
+                    session,
+                    items,
+                    EXECUTE,
+                    timeout,
+                    notes,
+                    begins_with_write=begins_with_write,
+                )
                 break
             log.conflicts += 1
         else:

@@ -14,8 +14,9 @@ from pyrqlite._engine.transaction import lock_queue
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.messages import REQUEST, Item, Result
+from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 
@@ -98,7 +99,7 @@ def lock(session: Session, log: Log, names: frozenset[str]) -> Flow[None]:
 
 def _send(session: Session, *items: Item) -> Flow[Sequence[Result]]:
     """Send statements, of which the first writes, and return their results."""
-    answer = yield from send_repeatable(session, items, f"{REQUEST}&transaction")
+    answer = yield from send_repeatable(session, items, REQUEST)
     answer.results[0].check()
     return answer.results
 

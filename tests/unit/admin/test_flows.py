@@ -159,14 +159,14 @@ class TestOneNode:
 
 class TestStepDown:
     def test_request(self) -> None:
-        nodes = Nodes(redirect("http://b:1/leader?timeout=30s&redirect&wait"), OK)
+        nodes = Nodes(redirect("http://b:1/leader?timeout=30s&wait&redirect"), OK)
         nodes.play(operations.step_down(session(), "3", True, None))
         first, second = nodes.sent
         assert first.request == second.request
         assert second.host == "b"
         assert (second.request.method, second.request.target, second.request.body) == (
             "POST",
-            "/leader?timeout=30s&redirect&wait",
+            "/leader?timeout=30s&wait&redirect",
             b'{"id": "3"}',
         )
 

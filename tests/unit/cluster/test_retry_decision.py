@@ -11,11 +11,10 @@ import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._cluster.retry_decision import Action, Failure, action_after
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._engine.send_write import send_write
 from pyrqlite._engine.session import send_statements
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
-from pyrqlite._protocol.messages import EXECUTE
+from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
@@ -133,9 +132,11 @@ def told(kind: Sent, *answers: Answering, host: str = "a,b") -> Told:
     flow: Any
     if kind is None:
         nodes = Nodes(*answers, *[results({}, {"rows_affected": 1}, {})] * 8)
-        flow = send_write(made, ["INSERT INTO t VALUES (1)"], f"{EXECUTE}{REDIRECT}", 3.0, ())
+        flow = send_write(
+            made, ["INSERT INTO t VALUES (1)"], EXECUTE, 3.0, (), begins_with_write=True
+        )
     else:
-        flow = send_statements(made, f"/db/x?{REDIRECT}", ["SELECT"], 3.0, kind)
+        flow = send_statements(made, EXECUTE, ["SELECT"], 3.0, kind)
     try:
         nodes.run(flow)
     except DatabaseError as error:
@@ -231,7 +232,7 @@ class TestForwarded:
         nodes = Nodes(*answers, *[OK] * 3)
         made = session(retry=attempts(3), translate_address=lambda url: None)
         try:
-            nodes.run(send_statements(made, f"/db/x?{REDIRECT}", ["INSERT"], 3.0, kind))
+            nodes.run(send_statements(made, EXECUTE, ["INSERT"], 3.0, kind))
         except DatabaseError as error:
             return Told(False, error, nodes)
         return Told(True, None, nodes)
@@ -240,7 +241,7 @@ class TestForwarded:
         seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"))
         assert seen.answered
         assert seen.nodes.hosts == ["a", "a"]
-        assert [REDIRECT in sent.request.target for sent in seen.nodes.sent] == [True, False]
+        assert [sent.request.wants_redirect for sent in seen.nodes.sent] == [True, False]
 
     @pytest.mark.parametrize(
         "failure", [Failure.STARTING, Failure.STALE, Failure.DISTURBED, Failure.UNSURE]

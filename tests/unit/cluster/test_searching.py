@@ -14,7 +14,7 @@ from pyrqlite._cluster.discovery import (
     update_nodes,
 )
 from pyrqlite._cluster.node_pool import NodePool
-from pyrqlite._cluster.send import REDIRECT, _Failover, send_request
+from pyrqlite._cluster.send import _Failover, send_request
 from pyrqlite._transport.io import (
     AnswerLost,
     NodeSkipped,
@@ -112,7 +112,7 @@ class TestWrites:
         )
         assert nodes.run(send_request(known, WRITE)).node == b
         assert nodes.hosts == ["b", "b", "b"]
-        assert REDIRECT not in nodes.sent[-1].request.target
+        assert not nodes.sent[-1].request.wants_redirect
         # From now on at once, without a redirect.
         nodes.play(send_request(known, WRITE))
         assert nodes.hosts[3:] == ["b"]
@@ -123,9 +123,9 @@ class TestWrites:
         here = redirect("http://a:4001/")
         _, nodes = play(World(), send_request(known, WRITE), here, here, OK)
         assert nodes.hosts == ["a", "a", "a"]
-        assert [REDIRECT in sent.request.target for sent in nodes.sent] == [True, True, False]
+        assert [sent.request.wants_redirect for sent in nodes.sent] == [True, True, False]
         _, nodes = play(World(), send_request(known, WRITE), OK)
-        assert REDIRECT not in nodes.sent[0].request.target
+        assert not nodes.sent[0].request.wants_redirect
 
     def test_proxy_ends_when_somebody_sees_the_leader(self) -> None:
         known = made(host="b")
@@ -155,7 +155,7 @@ class TestWrites:
         world = World({"c": Told(leads=True)})
         _, nodes = play(world, send_request(known, WRITE), NotSent("refused"), OK)
         assert nodes.hosts == ["b", "c"]
-        assert REDIRECT in nodes.sent[-1].request.target
+        assert nodes.sent[-1].request.wants_redirect
         assert known.nodes.proxy is None
 
     def test_proxy_lasts_longer_each_time(self) -> None:
@@ -246,7 +246,7 @@ class TestFirstRequest:
         here = redirect("http://x:4001/")
         _, nodes = play(world, send_request(made("a,b"), READ), here, here, OK)
         assert nodes.hosts == ["a", "a", "a"]
-        assert REDIRECT not in nodes.sent[-1].request.target
+        assert not nodes.sent[-1].request.wants_redirect
         assert (
             len(nodes.looks) > 1
         )  # only what is heard behind the first is proof that the leader is alive

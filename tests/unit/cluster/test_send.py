@@ -20,6 +20,7 @@ from pyrqlite import (
 )
 from pyrqlite._cluster.send import send_request
 from pyrqlite._engine.session import send_statements
+from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.errors import Error, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
@@ -336,7 +337,7 @@ def asked(text: str, *, repeatable: bool, then: Answering | None = None, **optio
     nodes = Nodes(failed_request(text), *([then] * 9 if then else []))
     flow = send_statements(
         session(**options),
-        "/db/x?",
+        EXECUTE,
         ["SELECT"],
         3.0,
         RequestKind.READ if repeatable else RequestKind.WRITE,
@@ -397,27 +398,27 @@ NOT_RQLITES = [b"", b"<html>", b"[]", b"null", b'{"results":null}', b'{"results"
 def test_answers_that_are_not_rqlites(body: bytes) -> None:
     nodes = Nodes(Reply(200, body))
     with pytest.raises(Error, match="not rqlite's"):
-        nodes.play(send_statements(session(), "/db/x?", ["SELECT"], 3.0, RequestKind.READ))
+        nodes.play(send_statements(session(), EXECUTE, ["SELECT"], 3.0, RequestKind.READ))
 
 
 @pytest.mark.parametrize("body", NOT_RQLITES)
 def test_answers_to_a_write_that_are_not_rqlites(body: bytes) -> None:
     nodes = Nodes(Reply(200, body))
     with pytest.raises(OutcomeUnknownError):
-        nodes.play(send_statements(session(), "/db/x?", ["INSERT"], 3.0, RequestKind.WRITE))
+        nodes.play(send_statements(session(), EXECUTE, ["INSERT"], 3.0, RequestKind.WRITE))
 
 
 def test_log_tells_no_values_unless_asked(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "pyrqlite")
     Nodes(results({})).play(
-        send_statements(session(), "/db/x?", [["SELECT ?", "tell-tale"]], 3.0, RequestKind.READ)
+        send_statements(session(), EXECUTE, [["SELECT ?", "tell-tale"]], 3.0, RequestKind.READ)
     )
-    assert "/db/x?" in caplog.text
+    assert EXECUTE.path in caplog.text
     assert "tell-tale" not in caplog.text
     logging_session = session(log_values=True)
     Nodes(results({})).play(
         send_statements(
-            logging_session, "/db/x?", [["SELECT ?", "tell-tale"]], 3.0, RequestKind.READ
+            logging_session, EXECUTE, [["SELECT ?", "tell-tale"]], 3.0, RequestKind.READ
         )
     )
     assert "tell-tale" in caplog.text

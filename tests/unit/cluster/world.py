@@ -12,7 +12,6 @@ from pyrqlite._cluster.discovery import (
     Probe,
     find_leader,
 )
-from pyrqlite._cluster.send import REDIRECT
 from pyrqlite._transport.io import (
     Flow,
     NotSent,
@@ -25,8 +24,8 @@ from pyrqlite._transport.io import (
 from pyrqlite.node import Node
 from tests.unit.nodes import Answering, Nodes, attempts, cluster, results
 
-WRITE = Request("POST", f"/db/execute?{REDIRECT}", b"[]", RequestKind.WRITE, 3.0)
-READ = Request("POST", f"/db/query?{REDIRECT}", b"[]", RequestKind.READ, 3.0)
+WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, 3.0, wants_redirect=True)
+READ = Request("POST", "/db/query", b"[]", RequestKind.READ, 3.0, wants_redirect=True)
 LOCAL = Request("POST", "/db/query?level=none", b"[]", RequestKind.ANY_NODE, 3.0)
 OK = results({"rows_affected": 1})
 
