@@ -11,7 +11,8 @@ from functools import lru_cache
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, overload
 
-from pyrqlite._engine.execute import execute, execute_many, execute_script
+from pyrqlite._engine.execute import execute, execute_many
+from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import CallOptions, Outcome, pending_writes
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template

@@ -9,12 +9,12 @@ from typing import Any, Generic, TypeVar
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
+from pyrqlite._engine.key_ranges import KeyRanges
 from pyrqlite._engine.local.file_freshness import FileFreshness
 from pyrqlite._engine.transaction.lock_queue import LocalQueue
 from pyrqlite._engine.transaction.versions import Clock
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.packed_read import PackedRead
-from pyrqlite._plan.row_keys import KeyRanges
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
 from pyrqlite._engine.foreign_keys import expects_no_actions
-from pyrqlite._engine.prepare import Prepared, prepare
+from pyrqlite._engine.prepare import Prepared, Rows, adapt_row, adapt_rows, prepare
 from pyrqlite._engine.read import read, read_plain
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
@@ -17,19 +16,19 @@ from pyrqlite._engine.settings import (
     check_foreign_keys,
 )
 from pyrqlite._engine.transaction.commit import commit
-from pyrqlite._engine.transaction.control import commit_open, control, finish
-from pyrqlite._engine.transaction.execute import execute_in, execute_many_in
+from pyrqlite._engine.transaction.control import control, finish
+from pyrqlite._engine.transaction.execute import execute_in
 from pyrqlite._engine.transaction.locks import abandon_locks, in_turn, release_locks
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.transaction import Log
-from pyrqlite._engine.write import write, write_many, write_prepared, write_script
+from pyrqlite._engine.write import change_database, write
+from pyrqlite._sql import tree
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
-from pyrqlite._sql.statement import Query, Statement, StatementKind, parse, split
+from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
-    NotSupportedError,
     OperationalError,
     ProgrammingError,
     SerializationError,
@@ -43,16 +42,44 @@ def execute(
     in_transaction = session.transaction is not None or session.mode.is_always_open
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
-        return _execute_with_state(session, statement, parameters, options)
+        return _execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
     log = session.open_log() if in_transaction else None
     if log is not None:
-        return execute_in(session, log, statement, parameters, options)
+        return execute_in(session, log, statement, [adapt_row(statement, parameters)], options)
     query = statement.bind(statement.placeholders.arrange(parameters))
     return read(session, query, options)
 
 
+def execute_many(
+    session: Session, sql: str, parameters: Iterable[Parameters], options: CallOptions
+) -> Flow[Outcome]:
+    """Run one statement for each set of parameters, all or nothing. As in `sqlite3`, only its count is shown."""
+    statement = parse(sql)
+    if statement.kind is not StatementKind.WRITE:
+        raise ProgrammingError("executemany() can only execute DML statements.")
+    rows = adapt_rows(statement, parameters)
+    if _ends_with_returning(statement):
+        statement = parse(statement.without_returning)
+        rows = [values[: statement.placeholders.count] for values in rows]
+    outcome = yield from _execute_with_state(session, statement, rows, options)
+    return Outcome(rowcount=outcome.rowcount)
+
+
+def _ends_with_returning(statement: Statement) -> bool:
+    node = statement.tree
+    return (
+        isinstance(node, tree.Write)
+        and node.returning is not None
+        and node.returning.stop == node.stop
+    )
+
+
+def _begins_with_common_tables(statement: Statement) -> bool:
+    return isinstance(statement.tree, tree.Write | tree.Query) and statement.tree.with_ is not None
+
+
 def _execute_with_state(
-    session: Session, statement: Statement, parameters: Parameters | None, options: CallOptions
+    session: Session, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks."""
     kind = statement.kind
@@ -68,17 +95,17 @@ def _execute_with_state(
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
     was_open = session.transaction is not None
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
-    begins = writes and not (session.mode.like_sqlite3 and statement.main > 0)
+    begins = writes and not (session.mode.like_sqlite3 and _begins_with_common_tables(statement))
     log = session.open_log(writes=begins)
     if log is not None:
-        flow = execute_in(session, log, statement, parameters, options)
+        flow = execute_in(session, log, statement, rows, options)
         return (yield from (flow if was_open else _execute_first(session, log, flow)))
-    if statement.returning is not None and session.options.exactly_once and not options.queue:
-        return (yield from _write_in_transaction(session, statement, parameters, options))
+    if session.options.exactly_once and statement.has_returning and not options.queue:
+        return (yield from _write_in_transaction(session, statement, rows, options))
     if kind is StatementKind.WRITE:
-        flow = write(session, statement, parameters, options)
+        flow = write(session, statement, rows, options)
         return (yield from (flow if options.queue else in_turn(session, flow)))
-    prepared = yield from prepare(session, statement, parameters, options)
+    prepared = yield from prepare(session, statement, rows, options)
     if kind is StatementKind.READ and not options.queue:
         query = Query(statement, prepared.statement, prepared.values)
         return (yield from read(session, query, options))
@@ -103,7 +130,7 @@ def _execute_other(session: Session, prepared: Prepared, options: CallOptions) -
     ):
         query = Query(statement, statement, prepared.values)
         return (yield from read_plain(session, query, options))
-    flow = write_prepared(session, prepared, options)
+    flow = change_database(session, prepared, options)
     return (yield from in_turn(session, flow, unless=no_effect_query(statement)))
 
 
@@ -124,7 +151,7 @@ def _execute_first(session: Session, log: Log, flow: Flow[Outcome]) -> Flow[Outc
 
 
 def _write_in_transaction(
-    session: Session, statement: Statement, parameters: Parameters | None, options: CallOptions
+    session: Session, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Run a write with RETURNING in a transaction of its own, which returns the rows before it is committed.
 
@@ -132,7 +159,7 @@ def _write_in_transaction(
     """
 
     def attempt() -> Flow[Outcome]:
-        outcome = yield from execute_in(session, log, statement, parameters, options)
+        outcome = yield from execute_in(session, log, statement, rows, options)
         yield from commit(session, log)
         return outcome
 
@@ -144,70 +171,3 @@ def _write_in_transaction(
         except SerializationError as error:
             retries.failed(error)
     raise AssertionError("a policy ends with an attempt or with an error")
-
-
-def execute_many(
-    session: Session, sql: str, rows: Iterable[Parameters], options: CallOptions
-) -> Flow[Outcome]:
-    """Run one statement for each set of parameters, all or nothing."""
-    statement = parse(sql)
-    if statement.kind is not StatementKind.WRITE:
-        raise ProgrammingError("executemany() can only execute DML statements.")
-    if session.state.settings:
-        statement = yield from apply_settings(session, statement)
-    if expects_no_actions(session, statement):
-        yield from check_foreign_keys(session, statement)
-    was_open = session.transaction is not None
-    log = session.open_log()
-    if log is not None:
-        flow = execute_many_in(session, log, statement, rows, options)
-        return (yield from (flow if was_open else _execute_first(session, log, flow)))
-    flow = write_many(session, statement, list(rows), options)
-    return (yield from (flow if options.queue else in_turn(session, flow)))
-
-
-def execute_script(session: Session, script: str, options: CallOptions) -> Flow[Outcome]:
-    """Run the statements of a script, all or nothing. BEGIN and COMMIT in it have no effect.
-
-    An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
-    transaction, and the rest of the script belongs to it.
-    """
-    yield from commit_open(session)
-    statements = [parse(text) for text in split(script)]
-    begun = len(statements)
-    for index, statement in enumerate(statements):
-        if statement.verb in ("BEGIN", "COMMIT", "END"):
-            begun = index if statement.verb == "BEGIN" else len(statements)
-    if begun < len(statements):
-        before = ";".join(statement.text for statement in statements[:begun])
-        yield from execute_script(session, before, options)
-        for statement in statements[begun:]:
-            yield from execute(session, statement.text, None, options)
-        return Outcome()
-    kept: list[Statement] = []
-    without_actions: set[int] = set()
-    for statement in statements:
-        if statement.verb in ("BEGIN", "COMMIT", "END"):
-            continue
-        if statement.kind is StatementKind.CONTROL:
-            raise NotSupportedError(
-                f"{statement.verb} cannot be part of a script, which is one transaction: execute it alone"
-            )
-        if statement.placeholders.count:
-            raise ProgrammingError("a script takes no parameters: use execute() for each statement")
-        if statement.verb == "VACUUM":
-            raise NotSupportedError(
-                "VACUUM cannot be part of a script, which is one transaction: execute it alone"
-            )
-        if statement.kind is StatementKind.PRAGMA and (
-            pragma_kind(statement) is PragmaKind.READ
-            or (yield from accept_setting(session, statement, options))
-        ):
-            continue  # nobody sees its answer
-        refuse(statement)
-        if expects_no_actions(session, statement):
-            without_actions.add(len(kept))
-        kept.append((yield from apply_settings(session, statement)))
-    flow = write_script(session, kept, replace(options, queue=False, wait=False), without_actions)
-    only_reads = all(statement.kind is StatementKind.READ for statement in kept)
-    return (yield from (flow if only_reads else in_turn(session, flow)))

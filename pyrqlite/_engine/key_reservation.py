@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from pyrqlite._engine.prepare import Prepared, prepare
+from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
-from pyrqlite._engine.session import CallOptions, Session, send_repeatable
+from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.row_keys import (
     KEY_TAKEN,
     UnkeyedInsert,
-    next_key,
     reservation,
     unkeyed_insert,
 )
 from pyrqlite._protocol.endpoints import REQUEST
-from pyrqlite._sql.parameters import apply_templates
 from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._sql.statement import Statement, cached, parse
+from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError
 
@@ -55,83 +51,64 @@ def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int 
 
 
 class KeyedRows(NamedTuple):
-    """A statement, its values for each run, and the `keys` that the driver has given to its rows, in `column`."""
+    """A write, after the driver has decided where the keys of its new rows come from."""
 
     statement: Statement
-    values: Sequence[Any]
-    keys: range | None = None
-    column: str = ""
+    rows: Rows
+    keys: range | None = None  # the reserved keys that are among the values
+    column: str = ""  # of these keys, as SQLite names it in an error
+    unkeyed: UnkeyedInsert | None = None  # if the server has to find keys after all reserved ones
 
 
 class KeyTakenError(Exception):
     """Another program has inserted a row with a reserved key: nothing was inserted."""
 
 
-@contextmanager
-def detect_taken_key(keyed: KeyedRows | None) -> Iterator[None]:
-    """Raise KeyTakenError if an INSERT fails because of a key that the driver has given to it."""
-    try:
-        yield
-    except DatabaseError as error:
-        text = str(error)
-        if keyed is None or not (
-            KEY_TAKEN in text or text == f"UNIQUE constraint failed: {keyed.column}"
-        ):
-            raise
+def check_key_taken(keyed: KeyedRows, error: DatabaseError) -> None:
+    """Raise KeyTakenError if an INSERT has failed because of a key that the driver has given to it."""
+    text = str(error)
+    if keyed.keys and (KEY_TAKEN in text or text == f"UNIQUE constraint failed: {keyed.column}"):
         raise KeyTakenError from None
 
 
 def give_keys(
-    session: Session, insert: UnkeyedInsert, values: Sequence[Sequence[object]], after: int = 0
+    session: Session, insert: UnkeyedInsert, rows: Rows, after: int = 0
 ) -> Flow[KeyedRows | None]:
-    """Give keys greater than `after` to the rows of an INSERT that is run once for each of `values`.
+    """Give reserved keys greater than `after` to an INSERT that is run once for each of `rows`.
 
     None if these have keys already, or the table has no room for more.
     """
-    if insert.numbers[0] <= insert.given and not all(map(insert.takes, values)):
+    if insert.has_keys(rows):
         return None
-    rows = len(insert.numbers)
-    first = yield from reserve_keys(session, insert.table, rows * len(values), after)
+    per_run = len(insert.numbers)
+    first = yield from reserve_keys(session, insert.table, per_run * len(rows), after)
     if first is None:
         return None
-    keys = range(first, first + rows * len(values))
-    keyed: Sequence[Sequence[object]]
-    if insert.numbers == [insert.given + 1]:  # the usual case, and bulk has to be fast
-        keyed = [(*each, key) for each, key in zip(values, keys, strict=True)]
+    keys = range(first, first + per_run * len(rows))
+    pairs = zip(rows, keys[::per_run], strict=True)
+    if insert.appends_key:  # the same as below, but faster
+        rows = [(*values, key) for values, key in pairs]
     else:
-        pairs = zip(values, keys[::rows], strict=True)
-        keyed = [insert.with_keys(each, key) for each, key in pairs]
+        rows = [insert.with_keys(values, key) for values, key in pairs]
     assert insert.table.rowid_column is not None
     column = f"{insert.table.name}.{insert.table.rowid_column.name}"
-    return KeyedRows(insert.safe, keyed, keys, column)
+    return KeyedRows(insert.keyed, rows, keys, column)
 
 
-def find_unkeyed_insert(statement: Statement, schema: Schema | None) -> UnkeyedInsert | None:
-    """Return how an INSERT outside of a transaction can avoid reserved keys; None if it need not."""
+def avoid_reserved_keys(
+    session: Session, statement: Statement, rows: Rows, schema: Schema | None
+) -> Flow[KeyedRows]:
+    """Keep an INSERT outside of transactions from taking a reserved key."""
+    unchanged = KeyedRows(statement, rows)
     if schema is None or ROW_KEYS not in schema.tables:
-        return None
+        return unchanged
     insert = unkeyed_insert(statement, schema)
-    return None if insert is None or insert.table.autoincrement else insert
-
-
-def prepare_insert(
-    session: Session,
-    insert: UnkeyedInsert,
-    values: Sequence[object],
-    options: CallOptions,
-    schema: Schema | None,
-) -> Flow[Prepared]:
-    """Prepare an INSERT of one row, with SQL for a key that is greater than all reserved ones."""
-    keyed = insert.with_keys(values, None)
-    prepared = yield from prepare(session, insert.statement, keyed, options, schema)
-    [number] = insert.numbers
-    statement = with_key(prepared.statement, number, next_key(insert.table))
-    prepared.statement = statement
-    return prepared
-
-
-@cached
-def with_key(statement: Statement, number: int, key: str) -> Statement:
-    """Return the statement with this SQL in place of the placeholder for a key."""
-    template = key.replace("{", "{{").replace("}", "}}")
-    return parse(apply_templates(statement.text, statement.placeholders, {number: template}))
+    # With AUTOINCREMENT, keys are reserved in SQLite's own sequence.
+    if insert is None or insert.table.autoincrement or insert.has_keys(rows):
+        return unchanged
+    # A subquery finds the key of a single row, which saves the request for a reservation.
+    if len(insert.numbers) == 1 and (
+        session.database.capabilities.has_returning_with_subqueries or not statement.has_returning
+    ):
+        return KeyedRows(insert.unkeyed, rows, unkeyed=insert)
+    return (yield from give_keys(session, insert, rows)) or unchanged

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import chain
+from typing import Any
 
 from pyrqlite._engine.schema import current_schema, learn_columns
 from pyrqlite._engine.session import CallOptions, Session
@@ -16,66 +18,98 @@ from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze,
 from pyrqlite._plan.determinism.stored_times import replace_stored_now
 from pyrqlite._plan.determinism.warnings import Cause, write_causes
 from pyrqlite._plan.returning import view_returned
-from pyrqlite._sql.parameters import Parameters, checked
+from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored, checked
 from pyrqlite._sql.schema import Schema, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DeterminismWarning, warn
-from pyrqlite.types import Value, adapt
+from pyrqlite.types import AS_THEY_ARE, Value, adapt
+
+# The values for each run of a statement, in the order of their numbers. `execute` has one row.
+Rows = Sequence[Sequence[Value]]
+
+
+def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[Value]:
+    """Return a copy of the parameters as SQLite's values. No later step calls an adapter again."""
+    return [checked(value, adapt) for value in statement.placeholders.arrange(parameters)]
+
+
+def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
+    """Adapt each row before the next one is made: a generator may reuse its dict, or a buffer in it."""
+    arrange, is_plain = statement.placeholders.arrange, AS_THEY_ARE.issuperset
+    arranged: Iterable[Sequence[Any]]
+    if type(rows) is list:  # it is complete, and one look at all rows is much faster
+        arranged = statement.placeholders.arrange_all(rows)
+        if is_plain(map(type, chain.from_iterable(arranged))):
+            return list(map(tuple, arranged))
+    else:
+        arranged = map(arrange, rows)
+    return [
+        tuple(row)
+        if is_plain(map(type, row))
+        else [value if type(value) in AS_THEY_ARE else adapt(value) for value in row]
+        for row in arranged
+    ]
 
 
 @dataclass(slots=True)
 class Prepared:
-    """A statement as it is sent, with its values, and the schema that it was prepared for.
-
-    `completed` and `given` are the statement and its values before clocks were frozen. The text is the same every
-    time, so that its analysis can be cached.
-    """
+    """A statement and its values after each step of the preparation."""
 
     original: Statement
-    statement: Statement
-    values: Sequence[Value]
-    schema: Schema | None
-    completed: Statement
-    given: Sequence[Value]
+    schema: Schema | None  # that it was prepared for
+    completed: (
+        Statement  # with DEFAULTs; its text is the same every time, so its analysis is cached
+    )
+    given: Rows  # the values for `completed`
+    frozen: Statement  # with constants in place of clocks and random numbers
+    rows: Rows  # the values for `frozen`
+    statement: Statement  # as it is sent for the first row, which is usually the only one
+    values: Sequence[Value]  # as they are sent with `statement`
+
+    @property
+    def is_single(self) -> bool:
+        """Whether the statement runs once."""
+        return len(self.rows) == 1
 
 
 def prepare(
     session: Session,
     statement: Statement,
-    parameters: Parameters | None,
+    rows: Rows,
     options: CallOptions,
     schema: Schema | None = None,
     *,
     constant: bool = False,
 ) -> Flow[Prepared]:
-    """Bind the values, complete an INSERT by `schema`, and replace clocks and random numbers by constants.
+    """Complete an INSERT by `schema`, and replace clocks and random numbers by constants.
 
-    With `constant` the clocks of queries are replaced too.
+    There has to be a row. With `constant` the clocks of queries are replaced too.
     """
-    values = statement.placeholders.arrange(parameters)
     if statement.kind is StatementKind.WRITE:
         if schema is None:
             schema = yield from current_schema(session)
-        if schema is not None and statement.returning is not None:
+        if schema is not None and statement.has_returning:
             view = view_returned(statement, schema)
             if view is not None:
                 yield from learn_columns(session, schema, view)
     frozen = completed = statement
-    given: Sequence[Value] | None = None
+    given = rows
     if options.freeze:
         completed, calls = _complete(session, statement, schema)
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
         is_read = statement.kind is StatementKind.READ and not constant
         if completed is not statement or calls.uses_state or (calls.all and not is_read):
-            given = [checked(value, adapt) for value in values]
-            made = freeze(completed, given, context(session, schema), statement)
-            frozen, values = parse_once(made.text), made.values
-    bound = frozen.bind(values)
-    if given is None and bound.statement is not frozen:
-        given = [checked(value, adapt) for value in values]
-    given = bound.values if given is None else given
-    return Prepared(statement, bound.statement, bound.values, schema, completed, given)
+            if len(rows) == 1:
+                text, values = freeze(completed, rows[0], context(session, schema), statement)
+                rows = [values]
+            else:
+                text, rows = freeze_rows(completed, rows, context(session, schema), statement)
+            frozen = parse_once(text)
+    sent, bound = frozen, bind_stored(rows[0])
+    if bound.templates:
+        sent = parse_once(apply_templates(frozen.text, frozen.placeholders, bound.templates))
+    return Prepared(statement, schema, completed, given, frozen, rows, sent, bound.values)
 
 
 def _complete(
@@ -100,35 +134,6 @@ def _complete(
 def _analyse(statement: Statement, schema: Schema) -> tuple[Sequence[Cause], Statement, Calls]:
     completed = replace_stored_now(complete(statement, schema), schema)
     return write_causes(statement, schema), completed, calls_in(completed)
-
-
-@dataclass(frozen=True)
-class PreparedRows:
-    """A statement as it is sent, and its rows of values, neither adapted nor bound yet."""
-
-    statement: Statement
-    rows: Sequence[Parameters]
-    schema: Schema | None
-
-
-def prepare_rows(
-    session: Session,
-    statement: Statement,
-    rows: Sequence[Parameters],
-    options: CallOptions,
-    schema: Schema | None,
-) -> PreparedRows:
-    """Complete an INSERT of many rows by `schema`, and replace clocks and random numbers by constants."""
-    if not options.freeze:
-        return PreparedRows(statement, rows, schema)
-    completed, calls = _complete(session, statement, schema)
-    if completed is statement and not calls.all:
-        return PreparedRows(statement, rows, schema)
-    basic = (
-        [checked(value, adapt) for value in statement.placeholders.arrange(row)] for row in rows
-    )
-    made = freeze_rows(completed, basic, context(session, schema), statement)
-    return PreparedRows(parse_once(made.text), made.rows, schema)
 
 
 def context(session: Session, schema: Schema | None) -> Context:

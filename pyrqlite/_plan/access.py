@@ -88,14 +88,16 @@ def access_of(statement: Statement, values: Sequence[Value], schema: Schema | No
 
 
 def access_of_many(
-    statement: Statement, rows: Sequence[Sequence[Value]] | None, schema: Schema | None
+    statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
 ) -> Access:
-    """Return the names for a statement that runs for each of these rows; `rows` is None for more than MOST_KEYS."""
+    """Return the names for a statement that runs for each of these rows."""
+    if len(rows) == 1:
+        return access_of(statement, rows[0], schema)
     wide, narrow = _analysis_of(statement, schema)
     if narrow is None:
         return wide
     reads, writes = wide.read_set, wide.write_set
-    if rows is not None:
+    if len(rows) <= MOST_KEYS:
         each = [narrow(row) or wide for row in rows]
         reads = frozenset[Region]().union(*(names.read_set for names in each))
         writes = frozenset[Region]().union(*(names.write_set for names in each))

@@ -1,69 +1,74 @@
 """Reserve the keys of new rows before the rows are inserted, so that INSERTs of several clients never conflict.
 
-A process reserves a range of keys: first as many as it needs, then more if it uses them up quickly. After a second
-it drops what is left. Else an idle process could use old keys hours later, and its rows would come before newer
-ones.
+The driver then passes each key as one more value:
+
+    INSERT INTO t(a) VALUES (?)     becomes
+    INSERT INTO t(a, "id") VALUES (?1, ?2)
 """
 
 from __future__ import annotations
 
-import time
+import itertools
 from collections import Counter
-from collections.abc import Callable, Sequence
-from functools import lru_cache
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from pyrqlite._forks import with_lock
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._protocol.messages import Item, item
-from pyrqlite._sql.dml import Insert, parse_insert
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, cached_by_schema, written_table
-from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.tokens import TokenKind
+from pyrqlite._sql.statement import Statement, cached, parse, parse_once
+from pyrqlite.types import Value
 
-_SECONDS = 1.0
-_MOST_KEYS = 1000
 _MOST_PLACEHOLDERS = 32766
 # Part of the error if another row has the reserved key, for an INSERT that resolves conflicts.
 KEY_TAKEN = "pyrqlite:key taken"
 
 
-class UnkeyedInsert(NamedTuple):
-    """An INSERT without keys, rewritten as a `statement` with one more placeholder for the key of each row.
-
-    `numbers` are those of the keys among the values, of which the application gives the first `given` ones. `safe`
-    is the statement for reserved keys: if the INSERT resolves conflicts, it fails if a key is taken. With `order`
-    both take the values with these numbers, in this order. `place` is that of the key in a row.
-    """
+@dataclass(frozen=True)
+class UnkeyedInsert:
+    """An INSERT that may leave the keys to SQLite, rewritten with a placeholder for the key of each row."""
 
     table: Table
-    statement: Statement
-    numbers: Sequence[int]
-    given: int
-    safe: Statement
-    order: Sequence[int] | None
-    place: int
+    keyed_text: str
+    unkeyed_text: str  # with the column for the keys, but NULL in it
+    may_skip_rows: bool  # whether a conflict or a trigger lets it succeed without inserting a row
+    numbers: Sequence[int]  # of the placeholders for the keys
+    given: int  # how many values the application gives
+    order: Sequence[int] | None  # if the placeholders have lost their numbers: that of each
+    place: int  # of the key in a row
+    next_key: str  # SQL for a key after all that exist or are reserved
 
     @property
-    def may_skip_rows(self) -> bool:
-        """Whether it can succeed without inserting all of its rows: by a conflict, or by a trigger."""
-        return self.safe is not self.statement or bool(self.table.triggers)
+    def appends_key(self) -> bool:
+        """Whether it has one row, whose key follows the values of the application. That is the usual case."""
+        return self.numbers == [self.given + 1]
 
-    def takes(self, values: Sequence[object]) -> bool:
-        """Return whether these values contain no keys."""
-        if self.numbers[0] > self.given:
-            return True
-        return all(values[number - 1] is None for number in self.numbers if number <= len(values))
+    @cached_property
+    def keyed(self) -> Statement:
+        """The statement that takes the values of `with_keys`. It fails if a key is taken."""
+        return parse(self.keyed_text)
 
-    def with_keys(self, values: Sequence[object], first: int | None) -> list[object]:
-        """Return the values for the statement, with keys from `first` on, or with NULL for None."""
+    @cached_property
+    def unkeyed(self) -> Statement:
+        """The statement that takes the values of the application."""
+        return parse(self.unkeyed_text)
+
+    def has_keys(self, rows: Sequence[Sequence[Value]]) -> bool:
+        """Return whether the application gives a key in any of these rows of values."""
+        numbers = (number for number in self.numbers if number <= self.given)
+        return any(values[number - 1] is not None for number in numbers for values in rows)
+
+    def with_keys(self, values: Sequence[Value], first: int) -> list[Value]:
+        """Return the values with keys from `first` on."""
         found = [*values, *[None] * (max(self.numbers) - len(values))]
-        for place, number in enumerate(self.numbers):
-            found[number - 1] = None if first is None else first + place
+        for key, number in enumerate(self.numbers, first):
+            found[number - 1] = key
         return found if self.order is None else [found[number - 1] for number in self.order]
 
 
@@ -73,120 +78,136 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
 
     None if the statement has keys, or if its rows are those of a query.
     """
-    insert = parse_insert(statement)
-    table = written_table(statement, schema)
-    if (
-        insert is None
-        or table is None
-        or table.rowid_column is None
-        or insert.cores
-        or insert.schema not in ("", "main")
-        or _may_update_key(statement, insert, table.rowid_column.name)
-        # Its triggers may insert more rows into the same table, whose keys are reserved.
-        or (
-            fold(table.name) in schema.inserted_by_triggers
-            and any(trigger.text.event == "INSERT" for trigger in table.triggers)
-        )
-        or statement.placeholders.count + max(len(insert.rows), 1) > _MOST_PLACEHOLDERS
+    insert, table = statement.tree, written_table(statement, schema)
+    if not isinstance(insert, tree.Insert) or table is None or table.rowid_column is None:
+        return None
+    key = table.rowid_column.name
+    columns = (
+        insert.columns.folded if insert.columns else [fold(each.name) for each in table.insertable]
+    )
+    if not _has_plain_rows(insert, table, columns) or _may_take_other_keys(
+        insert, table, key, schema
     ):
         return None
-    column = quote_name(table.rowid_column.name)
-    columns = insert.columns or tuple(fold(each.name) for each in table.insertable)
-    if any(table.is_rowid(name) for name in columns):
-        return None
-    tokens, count = statement.tokens, statement.placeholders.count
-    names: list[Edit] = []
-    key_name = fold(table.rowid_column.name)
-    key_place = (*columns, key_name).index(key_name) if insert.rows else 0
-    keys: list[_Place] | None
-    if not insert.rows:  # DEFAULT VALUES
-        first, last = tokens[insert.source], tokens[insert.source + 1]
-        keys = [_Place(count + 1, first.start, last.end, f"({column}) VALUES (", ")")]
-    elif key_name in columns:
-        keys = _open_cells(statement, insert, key_place)
-        if keys is None:
-            return None
-    elif len(split_commas(tokens, insert.rows[0][0] + 1, insert.rows[0][1])) != len(columns):
-        return None  # SQLite tells the counts
+
+    given = statement.placeholders.count
+    edits = []
+    if not insert.rows:
+        place, source = 0, insert.source
+        keys = [_Slot(given + 1, source.start, source.stop, f"({quote_name(key)}) VALUES (", ")")]
+    elif insert.columns is None or fold(key) in columns:
+        place = columns.index(fold(key))
+        keys = _slots_in([row.items[place] for row in insert.rows], given)
     else:
-        opening = tokens[insert.columns_end].start
-        names = [Edit(opening, opening, f", {column}")]
-        ends = [tokens[end].start for _, end in insert.rows]
-        keys = [_Place(number, end, end, ", ") for number, end in enumerate(ends, count + 1)]
-    starts = {key.start for key in keys}
-    others = [
-        _Place(number, token.start, token.end)
-        for number, token in statement.placeholders.occurrences
-        if token.start not in starts
-    ]
-    order = [place.number for place in sorted([*keys, *others], key=attrgetter("start"))]
-    uses = Counter(order)
-    if any(uses[key.number] > 1 for key in keys):
+        place, end = len(columns), insert.columns.names[-1].stop
+        edits.append(Edit(end, end, f", {quote_name(key)}"))
+        ends = (row.items[-1].stop for row in insert.rows)
+        keys = [_Slot(number, end, end, ", ") for number, end in enumerate(ends, given + 1)]
+    if not keys or given + len(keys) > _MOST_PLACEHOLDERS:
         return None
+
+    others = {_Slot(each.number, each.start, each.stop) for each in statement.placeholders.all} - {
+        *keys
+    }
+    order = [slot.number for slot in sorted([*keys, *others], key=attrgetter("start"))]
+    uses = Counter(order)
+    if any(uses[slot.number] > 1 for slot in keys):
+        return None  # another column would get the key in place of NULL
     # SQLite compares each number with all earlier ones. In a statement of many rows that takes long.
-    is_plain = len(keys) > 1 and len(uses) == len(order)
-
-    def build(before: str = "", after: str = "") -> Statement:
-        """Return the statement with this text around each key."""
-        edits = names + [place.edit(is_plain) for place in others]
-        edits += [key.edit(is_plain, before, after) for key in keys]
-        return parse(splice(statement.text, edits))
-
-    keyed = safe = build()
-    if insert.resolution or insert.upsert or table.text.resolves_conflicts:
-        # Else it would replace, update or skip a row because of a key that the application has not given.
-        taken = f"EXISTS (SELECT 1 FROM {quote_name(table.name)} WHERE {column} = pyrqlite_key)"
-        failure = f"json_extract('{{}}', '{KEY_TAKEN} ' || pyrqlite_key)"
-        safe = build(
-            f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT ",
-            " AS pyrqlite_key))",
+    is_numbered = len(keys) == 1 or len(uses) < len(order)
+    placeholder = ("?{}" if is_numbered else "?").format
+    resolves_conflicts = bool(insert.resolution or insert.upserts or table.text.resolves_conflicts)
+    keyed = [slot.fill(placeholder(slot.number)) for slot in others]
+    for slot in keys:
+        value = placeholder(slot.number)
+        # It must not replace, update or skip a row because of a key that the application has not given.
+        keyed.append(
+            slot.fill(_unless_taken(table.name, key, value) if resolves_conflicts else value)
         )
-    numbers = [key.number for key in keys]
-    return UnkeyedInsert(table, keyed, numbers, count, safe, order if is_plain else None, key_place)
+    unkeyed = [slot.fill("NULL") for slot in keys if slot.number > given]
+    return UnkeyedInsert(
+        table,
+        keyed_text=splice(statement.text, edits + keyed),
+        unkeyed_text=splice(statement.text, edits + unkeyed),
+        may_skip_rows=resolves_conflicts or bool(table.triggers),
+        numbers=[slot.number for slot in keys],
+        given=given,
+        order=None if is_numbered else order,
+        place=place,
+        next_key=next_key(table),
+    )
 
 
-class _Place(NamedTuple):
-    """The place of the placeholder with this number in the new statement, and the text around it."""
+def _has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) -> bool:
+    """Return whether the INSERT lists rows that fit these columns. If they do not fit, SQLite words the error."""
+    database = insert.target.name.schema
+    if (database and database.folded != "main") or any(map(table.is_rowid, columns)):
+        return False
+    if isinstance(insert.source, tree.DefaultValues):
+        return insert.columns is None
+    return {len(row.items) for row in insert.rows} == {len(columns)}
+
+
+def _may_take_other_keys(insert: tree.Insert, table: Table, key: str, schema: Schema) -> bool:
+    """Return whether an upsert or a trigger may give a row a key that is reserved for another one."""
+    assigned = {
+        column.folded
+        for upsert in insert.upserts
+        for assignment in upsert.assignments
+        for column in assignment.columns
+    }
+    return not assigned.isdisjoint({fold(key), *ROWID_NAMES}) or (
+        fold(table.name) in schema.inserted_by_triggers
+        and any(trigger.text.event == "INSERT" for trigger in table.triggers)
+    )
+
+
+class _Slot(NamedTuple):
+    """A span of the old statement that gets the placeholder with this number, and the text around it."""
 
     number: int
     start: int
-    end: int
+    stop: int
     before: str = ""
     after: str = ""
 
-    def edit(self, is_plain: bool, before: str = "", after: str = "") -> Edit:
-        placeholder = "?" if is_plain else f"?{self.number}"
-        text = f"{self.before}{before}{placeholder}{after}{self.after}"
-        return Edit(self.start, self.end, text)
+    def fill(self, text: str) -> Edit:
+        return Edit(self.start, self.stop, self.before + text + self.after)
 
 
-def _may_update_key(statement: Statement, insert: Insert, key: str) -> bool:
-    """Return whether the upsert clause names the key: it may change the key of a row."""
-    names = {fold(key), *ROWID_NAMES}
-    clause = statement.tokens[insert.source_end : statement.returning]
-    return insert.updates and any(fold(token.name) in names for token in clause)
+def _slots_in(cells: Sequence[tree.Expression], given: int) -> list[_Slot]:
+    """Return slots in place of the cells for keys; none if a cell is neither a placeholder nor NULL."""
+    unused_numbers = itertools.count(given + 1)
+    slots = []
+    for cell in cells:
+        match cell:
+            case tree.Parameter(number):
+                slots.append(_Slot(number, cell.start, cell.stop))
+            case tree.Literal(None):
+                slots.append(_Slot(next(unused_numbers), cell.start, cell.stop))
+            case _:
+                return []
+    return slots
 
 
-def _open_cells(statement: Statement, insert: Insert, place: int) -> list[_Place] | None:
-    """Return the places of the keys in an INSERT that names their column; None if one is no placeholder or NULL."""
-    tokens, count = statement.tokens, statement.placeholders.count
-    occurrences = {token.start: number for number, token in statement.placeholders.occurrences}
-    found = []
-    for opening, end in insert.rows:
-        ranges = split_commas(tokens, opening + 1, end)
-        if place >= len(ranges) or ranges[place][1] - ranges[place][0] != 1:
-            return None
-        cell = tokens[ranges[place][0]]
-        if cell.kind is not TokenKind.PARAMETER and cell.keyword != "NULL":
-            return None
-        number = occurrences.get(cell.start)
-        if number is None:
-            count += 1
-        found.append(_Place(number or count, cell.start, cell.end))
-    return found
+def _unless_taken(table: str, column: str, key: str) -> str:
+    """Return SQL for a key, which fails with KEY_TAKEN if a row has this key."""
+    taken = f"EXISTS (SELECT 1 FROM {quote_name(table)} WHERE {quote_name(column)} = pyrqlite_key)"
+    failure = f"json_extract('{{}}', '{KEY_TAKEN} ' || pyrqlite_key)"
+    return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
 
 
-@lru_cache(maxsize=256)
+@cached
+def with_key(statement: Statement, place: int, key: str) -> Statement:
+    """Return an INSERT of one row with this SQL for its key, which is NULL so far."""
+    assert isinstance(statement.tree, tree.Insert)
+    [row] = statement.tree.rows
+    cell = row.items[place]
+    if cell.has(tree.Parameter):  # it has to stay, or later ones may get other numbers
+        key = f"coalesce({key}, {statement.text_of(cell)})"
+    return parse_once(splice(statement.text, [Edit(cell.start, cell.stop, key)]))
+
+
 def next_key(table: Table) -> str:
     """Return SQL for a key after all that exist or are reserved."""
     reserved = f"SELECT next FROM {ROW_KEYS} WHERE name = {quote_text(fold(table.name))}"
@@ -230,52 +251,3 @@ def reservation(table: Table, count: int, after: int) -> list[Item]:
 
 # After a change of the schema: a new table with an old name begins with the key 1 again.
 FORGET_ROW_KEYS = f"DELETE FROM {ROW_KEYS}"
-
-
-class _Range:
-    """The keys from `next` up to `stop`, of `size` that were reserved at `time`."""
-
-    def __init__(self, next: int, stop: int, size: int, time: float) -> None:
-        self.next, self.stop, self.size, self.time = next, stop, size, time
-
-
-class KeyRanges:
-    """The keys that this process has reserved, by table."""
-
-    _lock: Any
-
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._ranges: dict[str, _Range] = {}
-        with_lock(self, KeyRanges.clear)  # a forked process must not use the parent's keys
-
-    def take(self, table: Table, count: int, after: int) -> int | None:
-        """Take `count` consecutive keys after `after`, and return the first; None if there are not enough."""
-        with self._lock:
-            found = self._ranges.get(fold(table.name))
-            if (
-                found is None
-                or self._clock() - found.time > _SECONDS
-                or found.next <= after
-                or found.next + count > found.stop
-            ):
-                return None
-            found.next += count
-            return found.next - count
-
-    def size(self, table: Table, count: int) -> int:
-        """Return how many keys to reserve if `count` are needed."""
-        found = self._ranges.get(fold(table.name))
-        if found is None or self._clock() - found.time > _SECONDS:
-            return count
-        return max(count, min(2 * found.size, _MOST_KEYS))
-
-    def put(self, table: Table, next: int, stop: int, size: int) -> None:
-        """Store what is left of a new range."""
-        with self._lock:
-            self._ranges[fold(table.name)] = _Range(next, stop, size, self._clock())
-
-    def clear(self) -> None:
-        """Drop all keys: after a conflict, or a change of the schema."""
-        with self._lock:
-            self._ranges.clear()

@@ -94,6 +94,11 @@ class Statement:
         return Query(self, parse_once(text), bound.values)
 
     @property
+    def has_returning(self) -> bool:
+        """Whether it is a write with a RETURNING clause."""
+        return self.returning is not None
+
+    @property
     def without_returning(self) -> str:
         """The text before RETURNING; all of it if there is none."""
         if self.returning is None:

@@ -6,12 +6,12 @@ a dry run. The log records each result with the names of what it depends on. The
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from pyrqlite._engine.dry_run import run_after_writes
-from pyrqlite._engine.prepare import Prepared, prepare
+from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.session import CallOptions, Outcome, Session
@@ -21,7 +21,7 @@ from pyrqlite._engine.transaction.locks import lock
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.transaction import Log, Observation, ObservedRows
 from pyrqlite._engine.transaction.write import write_in
-from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of
+from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of_many
 from pyrqlite._plan.columns import HEX, with_long_reals
 from pyrqlite._plan.determinism.calls import calls_in
 from pyrqlite._plan.determinism.defaults import query_with_random_default
@@ -29,7 +29,6 @@ from pyrqlite._plan.packed_read import columns_query, unpack_columns
 from pyrqlite._plan.regions import ANYTHING, Region
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.ddl import query_of_create
-from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, sees_writes, shows_schema
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, cached, parse
@@ -41,7 +40,7 @@ def execute_in(
     session: Session,
     log: Log,
     statement: Statement,
-    parameters: Parameters | None,
+    rows: Rows,
     options: CallOptions,
 ) -> Flow[Outcome]:
     """Run one statement as part of a transaction."""
@@ -59,37 +58,21 @@ def execute_in(
         kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
     )
     if kind is StatementKind.READ or is_plain:
-        prepared = yield from prepare(
-            session, statement, parameters, options, schema, constant=True
-        )
+        prepared = yield from prepare(session, statement, rows, options, schema, constant=True)
         show = _read_plain if is_plain else _read
         return (yield from show(session, log, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
-    query = None if parameters else query_with_random_default(statement, schema)
+    query = None if any(rows) else query_with_random_default(statement, schema)
     if query is not None:
         # It would be refused. But the migrations of a new database copy no rows, and so need no DEFAULT.
         found = yield from execute_in(
-            session, log, parse(f"SELECT EXISTS ({query})"), None, options
+            session, log, parse(f"SELECT EXISTS ({query})"), [()], options
         )
         if not found.rows[0][0]:
             session.state.changes = 0
             return Outcome(rowcount=0)
-    return (yield from write_in(session, log, statement, [parameters or ()], options, schema))
-
-
-def execute_many_in(
-    session: Session,
-    log: Log,
-    statement: Statement,
-    rows: Iterable[Parameters],
-    options: CallOptions,
-) -> Flow[Outcome]:
-    """Run one statement for many rows as part of a transaction."""
-    _check_usable(log)
-    yield from _lock_first(session, log, statement)
-    schema = yield from _schema(session, log, statement)
-    return (yield from write_in(session, log, statement, [*rows], options, schema, is_many=True))
+    return (yield from write_in(session, log, statement, rows, options, schema))
 
 
 def _check_usable(log: Log) -> None:
@@ -152,7 +135,7 @@ def _ignores_schema(statement: Statement) -> bool:
 def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
     query = Query(prepared.original, prepared.statement, prepared.values)
     is_observed = log.isolation is Isolation.SERIALIZABLE or prepared.original.locks
-    find_access = partial(access_of, prepared.completed, prepared.given)
+    find_access = partial(access_of_many, prepared.completed, prepared.given)
     access = find_access(prepared.schema)
     if prepared.original.locks:
         yield from lock(
@@ -204,7 +187,7 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
         )
         log.observe(observation)
         if prepared.schema is not None and log.isolation is Isolation.SERIALIZABLE:
-            log.own.note_rows(prepared.original, prepared.given, prepared.schema, outcome.rows)
+            log.own.note_rows(prepared.original, prepared.given[0], prepared.schema, outcome.rows)
     return outcome
 
 

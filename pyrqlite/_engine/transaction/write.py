@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 
+from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.dry_run import run_after_writes
-from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, detect_taken_key, give_keys
-from pyrqlite._engine.prepare import Prepared, prepare, prepare_rows
+from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken, give_keys
+from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
 from pyrqlite._engine.transaction import versions
@@ -18,24 +20,15 @@ from pyrqlite._engine.transaction.local_copy import LocalCopy, access_in_copy
 from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.transaction import Log, ObservedRows, Write
-from pyrqlite._engine.write import (
-    access_of_rows,
-    counts,
-    listed_items,
-    packed_items,
-    returned,
-    returning_text,
-)
-from pyrqlite._plan.access import access_of
+from pyrqlite._plan.access import access_of_many
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.returning import makes_key, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import unkeyed_insert
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._sql.dml import parse_insert
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
-from pyrqlite._sql.statement import Statement, StatementKind, cached
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
 
@@ -44,18 +37,15 @@ def write_in(
     session: Session,
     log: Log,
     statement: Statement,
-    rows: Sequence[Parameters],
+    rows: Rows,
     options: CallOptions,
     schema: Schema | None,
-    *,
-    is_many: bool = False,
 ) -> Flow[Outcome]:
-    """Add a write to the transaction, and return its result. With `is_many` it is run for each of the `rows`.
+    """Add a write to the transaction, and return its result. It is run once for each of the `rows`.
 
     If the statement fails, or changes fewer rows than expected, perhaps another client has changed what the
     transaction has read. Then this conflict is the error that the application has to know of.
     """
-    write = _write_many if is_many else _write
     if _resolution(statement) == "FAIL":
         raise NotSupportedError(
             "OR FAIL keeps what was done before the failure, which no commit can repeat: use OR ABORT, or an "
@@ -66,7 +56,7 @@ def write_in(
     while True:
         keyed = yield from _give_keys(session, log, statement, rows, schema)
         try:
-            outcome = yield from write(session, log, statement.text, keyed, options, schema)
+            outcome = yield from _attempt(session, log, statement.text, keyed, options, schema)
             break
         except KeyTakenError:
             session.database.row_keys.clear()
@@ -78,7 +68,7 @@ def write_in(
     return outcome
 
 
-def _write(
+def _attempt(
     session: Session,
     log: Log,
     original: str,
@@ -86,14 +76,14 @@ def _write(
     options: CallOptions,
     schema: Schema | None,
 ) -> Flow[Outcome]:
-    statement, [values] = keyed.statement, keyed.values
-    has_keys = keyed.keys is not None
-    prepared = yield from prepare(session, statement, values, options, schema, constant=True)
-    if not (session.is_pipelined or session.has_conflicted):
+    """Add a write by the cheapest way to its result: the local copy, a prediction, or a dry run."""
+    statement = keyed.statement
+    prepared = yield from prepare(session, statement, keyed.rows, options, schema, constant=True)
+    if prepared.is_single and not (session.is_pipelined or session.has_conflicted):
         outcome = _run_in_copy(session, log, prepared)
         if outcome is not None:
             return outcome
-    find_access = partial(access_of, prepared.completed, prepared.given)
+    find_access = partial(access_of_many, prepared.completed, prepared.given)
     write = Write(
         original,
         (),
@@ -102,14 +92,22 @@ def _write(
         is_observed=not session.is_pipelined,
         changes_schema=statement.kind is StatementKind.DEFINITION,
         own_key=keyed.column,
-        is_certain=is_certain(statement, schema, has_own_keys=has_keys),
+        # Of many rows no key is shown, so it does not matter who makes them.
+        is_certain=is_certain(
+            statement, schema, has_own_keys=bool(keyed.keys) or not prepared.is_single
+        ),
     )
     if (
         write.is_observed
         and write.has_known_tables
         and not (session.has_conflicted or log.changes_schema)
     ):
-        outcome = yield from _predict_write(session, log, write, prepared, has_keys)
+        if prepared.is_single:
+            outcome = yield from _predict_write(session, log, write, prepared, bool(keyed.keys))
+        else:
+            outcome = yield from _predict_bulk_insert(
+                session, log, write, prepared, options, keyed.keys
+            )
         if outcome is not None:
             return outcome
     return (yield from _run_write(session, log, write, prepared, options, keyed))
@@ -124,11 +122,16 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
     result = log.copy.run(statement, prepared.values) if log.copy is not None else None
     if result is None:
         return None
+    batch = Batch(
+        [item(statement.text, prepared.values)],
+        counts_rows=statement.kind is StatementKind.WRITE,
+        makes_rowid=makes_rowid(statement, schema) and makes_key(statement, schema),
+    )
     access = access_in_copy(statement)
     log.add(
         Write(
             prepared.original.text,
-            [item(statement.text, prepared.values)],
+            batch.items,
             lambda _: access,
             access,
             is_observed=True,
@@ -137,24 +140,34 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
         ),
         is_copied=True,
     )
-    has_rowid = makes_rowid(statement, schema) and makes_key(statement, schema)
-    outcome = counts(statement, result, has_rowid)
+    outcome = batch.outcome([result])
     session.state.note(outcome)
     return outcome
 
 
-@cached
 def _resolution(statement: Statement) -> str:
     """Return the word after INSERT OR, or UPDATE OR; empty if there is none."""
-    words = [token.keyword for token in statement.tokens[statement.main : statement.main + 3]]
-    return words[2] if words[1:2] == ["OR"] and len(words) > 2 else ""
+    match statement.tree:
+        case tree.Insert(resolution=resolution) | tree.Update(resolution=resolution):
+            return resolution
+        case tree.Unknown(names=names) if statement.kind is StatementKind.WRITE:
+            words = (name.text.upper() for name in names if not name.quote)
+            return next(
+                (
+                    word
+                    for before, word in pairwise(words)
+                    if before == "OR" and word in ("FAIL", "ROLLBACK")
+                ),
+                "",
+            )
+    return ""
 
 
 def _give_keys(
     session: Session,
     log: Log,
     statement: Statement,
-    rows: Sequence[Parameters],
+    rows: Rows,
     schema: Schema | None,
 ) -> Flow[KeyedRows]:
     """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
@@ -167,8 +180,7 @@ def _give_keys(
     ):
         return unchanged
     after = log.own.largest.get(fold(insert.table.name), 0)
-    values = statement.placeholders.arrange_all(rows)
-    return (yield from give_keys(session, insert, values, after)) or unchanged
+    return (yield from give_keys(session, insert, rows, after)) or unchanged
 
 
 # Predictions
@@ -213,6 +225,27 @@ def _predict_write(
     return outcome
 
 
+def _predict_bulk_insert(
+    session: Session,
+    log: Log,
+    write: Write,
+    prepared: Prepared,
+    options: CallOptions,
+    keys: range | None,
+) -> Flow[Outcome | None]:
+    """Add an INSERT of many rows with reserved keys; None if the table may refuse one of them."""
+    if keys is None or prepared.schema is None:
+        return None
+    write.effect = predict_many(prepared.frozen, prepared.rows, prepared.schema, log.own, keys)
+    if write.effect is None:
+        return None
+    write.items = (yield from make_batch(session, prepared, options)).items
+    log.add(write)
+    outcome = Outcome(rowcount=len(keys))
+    session.state.note(outcome)
+    return outcome
+
+
 def _answer_of(results: Sequence[Result]) -> ObservedRows:
     return [tuple(results[-1].check().values[0])]
 
@@ -230,23 +263,15 @@ def _run_write(
 ) -> Flow[Outcome]:
     """Add a write with the result of a dry run."""
     statement, schema = prepared.statement, prepared.schema
-    text = statement.text
-    packed = None
-    if statement.returning is not None:
-        text, packed = yield from returning_text(session, prepared, options)
-    write.items = [item(text, prepared.values)]
-
-    insert = parse_insert(statement)
-    is_copy = insert is not None and bool(insert.cores)
+    batch = yield from make_batch(session, prepared, options)
+    write.items = batch.items
+    node = prepared.completed.tree
+    is_copy = isinstance(node, tree.Insert) and node.query is not None and not batch.returns_rows
     has_primary_key = makes_key(statement, schema)
 
     def read_result(results: Sequence[Result]) -> Outcome:
-        result = results[0].check()
-        if statement.returning is not None:
-            outcome, is_copied = returned(result, packed), False
-        else:
-            outcome = counts(statement, result, makes_rowid(statement, schema))
-            is_copied = is_copy and outcome.rowcount > 1
+        outcome = batch.outcome(results)
+        is_copied = is_copy and outcome.rowcount > 1
         # If SQLite makes the key at the commit, it may be another one than in the dry run.
         return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
@@ -288,9 +313,9 @@ def _run(
     read = partial(_rows_of, read_results)
     observation = write.observation(found.time, write.items, read, own, after)
     try:
-        with detect_taken_key(keyed):
-            outcome = read_results(own)
+        outcome = read_results(own)
     except DatabaseError as error:
+        check_key_taken(keyed, error)
         observation.items = write.items[: len(own)]  # a dry run ends with the statement that fails
         log.observe_error(observation, error)
         raise
@@ -312,44 +337,3 @@ def _rows_of(
     except DatabaseError as error:
         return [(str(error),)]
     return [(outcome.rowcount, outcome.lastrowid), *outcome.rows]
-
-
-def _write_many(
-    session: Session,
-    log: Log,
-    original: str,
-    keyed: KeyedRows,
-    options: CallOptions,
-    schema: Schema | None,
-) -> Flow[Outcome]:
-    statement, rows, keys, own_key = keyed
-    prepared = prepare_rows(session, statement, rows, options, schema)
-    items = packed_items(session, prepared) or listed_items(session, prepared)
-    find_access = access_of_rows(prepared)
-    is_observed = not session.is_pipelined
-    write = Write(
-        original,
-        items,
-        find_access,
-        find_access(schema),
-        is_observed,
-        own_key=own_key,
-        is_certain=is_certain(statement, schema, has_own_keys=True),  # none of them is shown
-    )
-    is_clear = is_observed and write.has_known_tables and not session.has_conflicted
-    if is_clear and keys is not None and schema is not None:
-        sent = prepared.statement.placeholders.arrange_all(prepared.rows)
-        write.effect = predict_many(prepared.statement, sent, schema, log.own, keys)
-        if write.effect is not None:
-            log.add(write)
-            outcome = Outcome(rowcount=len(keys))
-            session.state.note(outcome)
-            return outcome
-
-    def count(results: Sequence[Result]) -> Outcome:
-        return Outcome(rowcount=sum(result.check().rows_affected for result in results))
-
-    outcome = yield from _run(session, log, write, count, keyed)
-    write.effect = effect_of(statement, schema, keys)
-    log.add(write)
-    return outcome

@@ -19,7 +19,8 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
-from pyrqlite._engine.execute import execute, execute_many, execute_script
+from pyrqlite._engine.execute import execute, execute_many
+from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import Outcome, Session
 from pyrqlite._runner import run
 from pyrqlite._transport.io import AnswerLost

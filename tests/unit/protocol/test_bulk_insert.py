@@ -9,18 +9,17 @@ import apsw
 import pytest
 
 from pyrqlite import DataError
+from pyrqlite._engine.prepare import adapt_rows
 from pyrqlite._plan import bulk_insert
 from pyrqlite._sql.statement import parse
-from pyrqlite.types import adapt
 
 LIMIT = 10**9
 
 
 def packed(sql: str, rows: Any) -> list[list[Any]]:
     statement = parse(sql)
-    how = bulk_insert.packable(statement)
-    assert how is not None
-    return bulk_insert.pack(how, statement, rows, adapt, limit=LIMIT)
+    assert bulk_insert.is_packable(statement)
+    return bulk_insert.pack(statement, adapt_rows(statement, rows), limit=LIMIT)
 
 
 PACKED = [
@@ -86,12 +85,12 @@ LISTED = [
 
 @pytest.mark.parametrize("sql", PACKED)
 def test_packed(sql: str) -> None:
-    assert bulk_insert.packable(parse(sql)) is not None
+    assert bulk_insert.is_packable(parse(sql))
 
 
 @pytest.mark.parametrize("sql", LISTED)
 def test_listed(sql: str) -> None:
-    assert bulk_insert.packable(parse(sql)) is None
+    assert not bulk_insert.is_packable(parse(sql))
 
 
 ROWS: list[tuple[Any, Any]] = [
@@ -155,7 +154,6 @@ def test_what_only_a_list_can_carry() -> None:
 
 def test_limit() -> None:
     statement = parse("INSERT INTO t VALUES (?)")
-    how = bulk_insert.packable(statement)
-    assert how is not None
+    assert bulk_insert.is_packable(statement)
     with pytest.raises(DataError, match="max_request_bytes"):
-        bulk_insert.pack(how, statement, [("x" * 100,)] * 10, adapt, limit=500)
+        bulk_insert.pack(statement, [("x" * 100,)] * 10, limit=500)

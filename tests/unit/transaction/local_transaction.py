@@ -125,7 +125,7 @@ class LocalTransaction:
     ) -> tuple[Statement, tuple[Value, ...], Sequence[int] | None]:
         """An INSERT with reserved keys, if it leaves them open."""
         insert = unkeyed_insert(statement, self.database.schema)
-        if insert is None or not insert.takes(values):
+        if insert is None or insert.has_keys([values]):
             return statement, values, None
         name, count = fold(insert.table.name), len(insert.numbers)
         if not self.log.own.unknown_keys.isdisjoint({name, "sqlite_sequence"}):
@@ -138,8 +138,8 @@ class LocalTransaction:
         if not is_reserved or following >= 1 << 62:  # no room for more
             return statement, values, None
         first = following - count
-        keyed: list[Value] = insert.with_keys(values, first)  # type: ignore[assignment]
-        return insert.statement, tuple(keyed), range(first, following)
+        keyed: list[Value] = insert.with_keys(values, first)
+        return insert.keyed, tuple(keyed), range(first, following)
 
     def _count(self, prediction: Prediction | None) -> int | None:
         """The predicted count; None if the question's answer does not confirm it."""

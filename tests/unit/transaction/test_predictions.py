@@ -224,12 +224,12 @@ def check_many(seed: int) -> bool:
     rows = [
         insert.with_keys([random.choice(cells)() for _ in range(3)], key) for key in range(100, 104)
     ]
-    effect = predict_many(insert.statement, rows, database.schema, OwnRows(), range(100, 104))
+    effect = predict_many(insert.keyed, rows, database.schema, OwnRows(), range(100, 104))
     if effect is None:
         return False
     with database.rolled_back():
         try:
-            database.connection.executemany(insert.statement.text, rows)
+            database.connection.executemany(insert.keyed.text, rows)
         except sqlite3.Error as error:
             raise AssertionError(rows) from error
     return True

@@ -13,10 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._engine.key_ranges import KeyRanges
+from pyrqlite._engine.prepare import adapt_row
 from pyrqlite._plan.row_keys import (
     FORGET_ROW_KEYS,
     KEY_TAKEN,
-    KeyRanges,
     next_key,
     reservation,
     unkeyed_insert,
@@ -43,12 +44,11 @@ def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value])
     statement = parse(sql)
     insert = unkeyed_insert(statement, Database(T).schema)
     assert insert is not None, sql
-    values = statement.placeholders.arrange(parameters)
-    assert insert.takes(values)
+    values = adapt_row(statement, parameters)
+    assert not insert.has_keys([values])
     expected = rows_of(sql, parameters)
-    for keyed in (insert.statement, insert.safe):
-        assert rows_of(keyed.text, insert.with_keys(values, 1)) == expected
-    assert rows_of(insert.statement.text, insert.with_keys(values, None)) == expected
+    assert rows_of(insert.keyed.text, insert.with_keys(values, 1)) == expected
+    assert rows_of(insert.unkeyed.text, parameters) == expected
 
 
 @pytest.mark.parametrize(
@@ -150,14 +150,14 @@ def test_a_taken_key_is_an_error_and_no_conflict_to_resolve(sql: str) -> None:
     assert insert is not None
     values = insert.with_keys((), 3)
     with pytest.raises(sqlite3.Error, match=f"{KEY_TAKEN} 3"):
-        database.ask([insert.safe.text, *values])
+        database.ask([insert.keyed.text, *values])
 
 
 def test_values_that_give_the_key() -> None:
     insert = unkeyed_insert(parse("INSERT INTO t(id) VALUES (?)"), Database(T).schema)
     assert insert is not None
-    assert insert.takes([None])
-    assert not insert.takes([5])
+    assert not insert.has_keys([[None]])
+    assert insert.has_keys([[None], [5]])
 
 
 # Reservations

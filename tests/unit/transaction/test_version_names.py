@@ -119,9 +119,9 @@ def test_many_rows_have_the_names_of_each() -> None:
     found = access_of_many(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
     assert found.read_set == frozenset()
     assert found.write_set == {"orders*", "orders:1", "orders:2", "orders.customer:7"}
-    found = access_of_many(statement, [(None, 7, "a")], SHOP)
+    found = access_of_many(statement, [(None, 7, "a")] * 2, SHOP)
     assert found.write_set == {"orders*", "orders!", "orders.customer:7"}
-    found = access_of_many(statement, None, SHOP)
+    found = access_of_many(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
     assert found.write_set == {"orders*", "orders!"}
     found = access_of_many(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
     assert found.read_set == {"orders!", "orders:1", "orders:2"}

@@ -1,0 +1,135 @@
+"""What is sent for a prepared write, and how its results are read; inside and outside of transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from pyrqlite._engine.prepare import Prepared, Rows
+from pyrqlite._engine.returning import check_understood, with_blank
+from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._plan import bulk_insert
+from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
+from pyrqlite._plan.row_keys import UnkeyedInsert, with_key
+from pyrqlite._protocol.messages import Item, Result, decode_rows, item
+from pyrqlite._sql.parameters import apply_templates, bind_stored
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import NotSupportedError
+
+
+@dataclass(slots=True)
+class Batch:
+    """The statements that do one write."""
+
+    items: list[Item]
+    counts_rows: bool = True  # for DDL the server repeats the count of an earlier write
+    makes_rowid: bool = False  # if not, the server repeats the rowid of an earlier write
+    returns_rows: bool = False
+    packed: PackedReturning | None = None  # how to unpack these rows; None if they are plain
+
+    def outcome(self, results: Sequence[Result]) -> Outcome:
+        """Return what the results of the items mean, or raise the error of the first that failed."""
+        count = sum([result.check().rows_affected for result in results])
+        if self.returns_rows:
+            return _returned(results[0], self.packed)
+        if not self.counts_rows:
+            return Outcome()
+        lastrowid = (results[-1].last_insert_id or 0) if self.makes_rowid and count else None
+        return Outcome(rowcount=count, lastrowid=lastrowid)
+
+
+def make_batch(
+    session: Session, prepared: Prepared, options: CallOptions, unkeyed: UnkeyedInsert | None = None
+) -> Flow[Batch]:
+    """Return the batch for a write. An `unkeyed` INSERT gets SQL for keys after all reserved ones.
+
+    Raises DataError if many rows are too large for one request.
+    """
+    if not prepared.is_single:
+        items = None if options.queue else _packed_items(session, prepared, unkeyed)
+        return Batch(
+            items or _listed_items(session, _with_next_key(prepared.frozen, unkeyed), prepared.rows)
+        )
+    statement = _with_next_key(prepared.statement, unkeyed)
+    if prepared.completed.has_returning and not options.queue:
+        text, packed = yield from _returning_text(
+            session, replace(prepared, statement=statement), options
+        )
+        return Batch([item(text, prepared.values)], returns_rows=True, packed=packed)
+    return Batch(
+        [item(statement.text, prepared.values)],
+        counts_rows=statement.kind is StatementKind.WRITE,
+        makes_rowid=makes_rowid(prepared.completed, prepared.schema),
+    )
+
+
+def _with_next_key(statement: Statement, unkeyed: UnkeyedInsert | None) -> Statement:
+    return statement if unkeyed is None else with_key(statement, unkeyed.place, unkeyed.next_key)
+
+
+def _packed_items(
+    session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None
+) -> list[Item] | None:
+    """Return a few statements for many rows; None if they would not mean the same."""
+    if not bulk_insert.is_packable(prepared.frozen):
+        return None
+    try:
+        packed = bulk_insert.pack(
+            prepared.frozen,
+            prepared.rows,
+            limit=session.options.max_request_bytes,
+            unkeyed=unkeyed,
+            packs_reals=session.database.capabilities.has_exact_json_reals,
+        )
+    except bulk_insert.NotPackable:
+        return None
+    return [*packed]
+
+
+def _listed_items(session: Session, statement: Statement, rows: Rows) -> list[Item]:
+    """Return one statement for each row."""
+    items: list[Item] = []
+    size, limit = 0, session.options.max_request_bytes
+    for bound in map(bind_stored, rows):
+        text = apply_templates(statement.text, statement.placeholders, bound.templates)
+        items.append(item(text, bound.values))
+        size += len(text) + sum(
+            len(value) if isinstance(value, (str, bytes)) else 8 for value in bound.values
+        )
+        if size > limit:
+            raise bulk_insert.too_large(limit)
+    return items
+
+
+def _returning_text(
+    session: Session, prepared: Prepared, options: CallOptions
+) -> Flow[tuple[str, PackedReturning | None]]:
+    """Return the text to send for a statement with RETURNING, and how to unpack its rows; None if they are plain.
+
+    Raises NotSupportedError if the server would lose the rows.
+    """
+    statement, schema = prepared.statement, prepared.schema
+    packed = pack_returning(statement, schema)
+    if packed is None:
+        text = with_blank(statement)
+    elif session.database.capabilities.has_exact_json_reals:
+        text = packed.text
+    else:
+        text = packed.text_with_long_reals
+    yield from check_understood(session, prepared, text, options)
+    return text, packed
+
+
+def _returned(result: Result, packed: PackedReturning | None) -> Outcome:
+    """Return the rows of a RETURNING."""
+    if result.columns is None:
+        raise NotSupportedError(
+            "the statement was applied, but this server does not show the rows of its RETURNING: "
+            "read them by a SELECT"
+        )
+    if packed is None:
+        columns = list(zip(result.columns, result.types, strict=True))
+        return Outcome(columns, decode_rows(result), len(result.values))
+    rows, lastrowid = packed.rows(result.values)
+    return Outcome(list(packed.columns), rows, len(rows), lastrowid)

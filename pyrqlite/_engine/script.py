@@ -1,0 +1,152 @@
+"""Run a script: its statements are prepared as single ones are, and applied in one request."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from pyrqlite._engine.dry_run import dry_run
+from pyrqlite._engine.execute import execute
+from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
+from pyrqlite._engine.prepare import prepare
+from pyrqlite._engine.schema import current_schema, schema_after
+from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.settings import (
+    accept_setting,
+    apply_settings,
+)
+from pyrqlite._engine.transaction.control import commit_open
+from pyrqlite._engine.transaction.locks import in_turn
+from pyrqlite._engine.write import check_all, send_with_versions
+from pyrqlite._plan.access import (
+    DEFINITION,
+)
+from pyrqlite._protocol.messages import Item, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind, refuse
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import (
+    NotSupportedError,
+    ProgrammingError,
+)
+
+
+def execute_script(session: Session, script: str, options: CallOptions) -> Flow[Outcome]:
+    """Run the statements of a script, all or nothing. BEGIN and COMMIT in it have no effect.
+
+    An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
+    transaction, and the rest of the script belongs to it.
+    """
+    yield from commit_open(session)
+    statements = [parse(text) for text in split(script)]
+    begin = _open_begin(statements)
+    yield from _apply(session, statements[:begin], options)
+    for statement in statements[begin:]:
+        yield from execute(session, statement.text, None, options)
+    return Outcome()
+
+
+def _open_begin(statements: Sequence[Statement]) -> int:
+    """Return the index of the BEGIN that no COMMIT follows; the number of statements if there is none."""
+    begin = len(statements)
+    for index, statement in enumerate(statements):
+        if statement.verb == "BEGIN":
+            begin = index
+        elif statement.verb in ("COMMIT", "END"):
+            begin = len(statements)
+    return begin
+
+
+def _apply(
+    session: Session, statements: Sequence[Statement], options: CallOptions
+) -> Flow[Outcome]:
+    """Take the settings among these statements, and send the others."""
+    kept: list[Statement] = []
+    without_actions: set[int] = set()
+    for statement in statements:
+        if statement.verb in ("BEGIN", "COMMIT", "END"):
+            continue
+        _check_allowed(statement)
+        if statement.kind is StatementKind.PRAGMA and (
+            pragma_kind(statement) is PragmaKind.READ
+            or (yield from accept_setting(session, statement, options))
+        ):
+            continue  # nobody sees its answer
+        refuse(statement)
+        if expects_no_actions(session, statement):
+            without_actions.add(len(kept))
+        kept.append((yield from apply_settings(session, statement)))
+    flow = write_script(session, kept, replace(options, queue=False, wait=False), without_actions)
+    only_reads = all(statement.kind is StatementKind.READ for statement in kept)
+    return (yield from (flow if only_reads else in_turn(session, flow)))
+
+
+def _check_allowed(statement: Statement) -> None:
+    if statement.placeholders.count:
+        raise ProgrammingError("a script takes no parameters: use execute() for each statement")
+    if statement.kind is StatementKind.CONTROL or statement.verb == "VACUUM":
+        raise NotSupportedError(
+            f"{statement.verb} cannot be part of a script, which is one transaction: execute it alone"
+        )
+
+
+def write_script(
+    session: Session,
+    statements: Sequence[Statement],
+    options: CallOptions,
+    without_actions: Collection[int] = (),
+) -> Flow[Outcome]:
+    """Apply all statements of a script, or none if one fails.
+
+    `without_actions` are the indexes of those for which foreign keys must not change rows.
+    """
+    items: list[Item] = []
+    defined: set[str] = set()  # all names in the DDL so far
+    schema: Schema | None = None  # after that DDL, once a statement has needed it
+
+    def is_true(query: str) -> Flow[bool]:
+        results = (yield from dry_run(session, [*items, query])).results
+        return bool(results[-1].check().values[0][0])
+
+    known = (yield from current_schema(session)) if without_actions else None
+    for index, statement in enumerate(statements):
+        if index in without_actions and known is not None and known.enforces_foreign_keys:
+            schema = schema or (yield from schema_after(session, items))
+            yield from refuse_actions(statement, schema, is_true)
+        if statement.kind is StatementKind.DEFINITION:
+            defined |= {name.folded for name in statement.tree.walk(tree.Name)}
+            schema = None
+        elif schema is None and _may_insert_into(statement, defined):
+            # Its DEFAULTs are not in the cached schema.
+            readable = yield from current_schema(session)
+            schema = readable and (yield from schema_after(session, items))
+        prepared = yield from prepare(session, statement, [()], options, schema)
+        items.append(item(prepared.statement.text, prepared.values))
+    if items:
+        answer = yield from send_with_versions(
+            session,
+            items,
+            options,
+            DEFINITION,
+            None,
+            begins_with_write=statements[0].kind is StatementKind.WRITE,
+        )
+        check_all(answer.results)
+        session.database.expire_schema()
+        for statement, result in zip(statements, answer.results, strict=False):
+            if statement.kind is StatementKind.WRITE:
+                session.state.note(Outcome(rowcount=result.rows_affected))
+    return Outcome()
+
+
+def _may_insert_into(statement: Statement, tables: Collection[str]) -> bool:
+    match statement.tree:
+        case tree.Insert(target=target):
+            return target.name.folded in tables
+        case tree.Unknown(names=names):
+            return statement.kind is StatementKind.WRITE and any(
+                name.folded in tables for name in names
+            )
+    return False
