@@ -20,9 +20,8 @@ from pyrqlite._engine.session import (
     call_options,
     pending_writes,
 )
-from pyrqlite._engine.transaction.locks import abandon_locks
 from pyrqlite._engine.transaction.mode import Mode
-from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._forks import with_lock
 from pyrqlite._observer import observed
 from pyrqlite._transport.io import Flow
@@ -94,7 +93,7 @@ class BaseConnection(Generic[R]):
         return self._transaction is not None and self._transaction.is_open
 
     @property
-    def _transaction(self) -> Log | None:
+    def _transaction(self) -> Transaction | None:
         return None if self._session is None else self._session.transaction
 
     @property
@@ -118,8 +117,8 @@ class BaseConnection(Generic[R]):
         if self.in_transaction and not (mode.like_sqlite3 and self._mode.like_sqlite3):
             raise ProgrammingError("commit or roll back before another isolation level is set")
         self.session.mode = mode
-        if not self.in_transaction:
-            self.session.drop()
+        if not self.in_transaction and self._transaction is not None:
+            self._transaction.discard()
 
     def _autocommit(self) -> int:
         return LEGACY_TRANSACTION_CONTROL if self._mode.like_sqlite3 else self._mode.autocommit
@@ -188,25 +187,27 @@ class BaseConnection(Generic[R]):
         if session.transaction is not None:
             if not session.has_ended_transaction:
                 self._warn_of_loss(session.transaction)
-            abandon_locks(session, session.transaction)
-        session.drop()
+            session.transaction.discard()
         return session
 
-    def _warn_of_loss(self, log: Log) -> None:
-        if log.writes and log.failed is None:
+    def _warn_of_loss(self, transaction: Transaction) -> None:
+        count = len(transaction.history.writes)
+        if count and transaction.error is None:
             warn(
-                f"a connection was closed, and {len(log.writes)} writes that were not committed are lost: "
+                f"a connection was closed, and {count} writes that were not committed are lost: "
                 "call commit(), or connect with autocommit=True",
                 UncommittedWarning,
             )
 
     def _leave_writes_to_parent(self) -> None:
         """Prevent that a forked process commits what its parent commits too."""
-        log = self._transaction
-        if log is not None and log.writes:
-            log.failed = OperationalError(
-                "this transaction was open at the fork, and belongs to the parent process; this process has "
-                "applied nothing. Open a connection after the fork"
+        transaction = self._transaction
+        if transaction is not None and transaction.history.writes:
+            transaction.fail(
+                OperationalError(
+                    "this transaction was open at the fork, and belongs to the parent process; this process has "
+                    "applied nothing. Open a connection after the fork"
+                )
             )
 
     def __getstate__(self) -> None:

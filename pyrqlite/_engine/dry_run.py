@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._engine.session import Session, send_repeatable
-from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.messages import Item, Result, item
@@ -46,14 +45,3 @@ def dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
         results[-1].check()
     own = results[len(lead) : -1] if is_complete else results[len(lead) :]
     return DryRun(session.database.clock.read(results[1]), own)
-
-
-def run_after_writes(session: Session, log: Log, items: Sequence[Item]) -> Flow[DryRun]:
-    """Run `items` after the writes of an open transaction, roll all back, and return the results of `items`."""
-    earlier = log.items
-    found = yield from dry_run(session, [*earlier, *items])
-    log.check_open()
-    log.failed = log.failure_in(found.results) or log.change_in(found.results)
-    if log.failed is not None:
-        raise log.failed
-    return found._replace(results=found.results[len(earlier) :])

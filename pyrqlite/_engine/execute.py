@@ -15,12 +15,11 @@ from pyrqlite._engine.settings import (
     apply_settings,
     check_foreign_keys,
 )
-from pyrqlite._engine.transaction.commit import commit
-from pyrqlite._engine.transaction.control import control, finish
+from pyrqlite._engine.transaction.control import control
 from pyrqlite._engine.transaction.execute import execute_in
-from pyrqlite._engine.transaction.locks import abandon_locks, in_turn, release_locks
+from pyrqlite._engine.transaction.locks import in_turn, release_locks
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.write import change_database, write
 from pyrqlite._sql import tree
 from pyrqlite._sql.ddl import no_effect_query
@@ -43,9 +42,11 @@ def execute(
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
         return _execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
-    log = session.open_log() if in_transaction else None
-    if log is not None:
-        return execute_in(session, log, statement, [adapt_row(statement, parameters)], options)
+    transaction = Transaction.for_statement(session) if in_transaction else None
+    if transaction is not None:
+        return execute_in(
+            session, transaction, statement, [adapt_row(statement, parameters)], options
+        )
     query = statement.bind(statement.placeholders.arrange(parameters))
     return read(session, query, options)
 
@@ -96,10 +97,10 @@ def _execute_with_state(
     was_open = session.transaction is not None
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
     begins = writes and not (session.mode.like_sqlite3 and _begins_with_common_tables(statement))
-    log = session.open_log(writes=begins)
-    if log is not None:
-        flow = execute_in(session, log, statement, rows, options)
-        return (yield from (flow if was_open else _execute_first(session, log, flow)))
+    transaction = Transaction.for_statement(session, writes=begins)
+    if transaction is not None:
+        flow = execute_in(session, transaction, statement, rows, options)
+        return (yield from (flow if was_open else _execute_first(session, transaction, flow)))
     if session.options.exactly_once and statement.has_returning and not options.queue:
         return (yield from _write_in_transaction(session, statement, rows, options))
     if kind is StatementKind.WRITE:
@@ -134,7 +135,9 @@ def _execute_other(session: Session, prepared: Prepared, options: CallOptions) -
     return (yield from in_turn(session, flow, unless=no_effect_query(statement)))
 
 
-def _execute_first(session: Session, log: Log, flow: Flow[Outcome]) -> Flow[Outcome]:
+def _execute_first(
+    session: Session, transaction: Transaction, flow: Flow[Outcome]
+) -> Flow[Outcome]:
     """Run the statement that opens a transaction. As in `sqlite3`, some errors leave none open.
 
     A program that then creates the missing table does not expect that it has to commit this.
@@ -142,10 +145,9 @@ def _execute_first(session: Session, log: Log, flow: Flow[Outcome]) -> Flow[Outc
     try:
         return (yield from flow)
     except (ProgrammingError, OperationalError) as error:
-        is_refused = session.mode.begins_with_lock and log.holder is None
+        is_refused = session.mode.begins_with_lock and transaction.lock.holder is None
         if session.mode.like_sqlite3 and (is_refused or isinstance(error, ProgrammingError)):
-            abandon_locks(session, log)
-            session.drop()
+            transaction.discard()
             yield from release_locks(session)
         raise
 
@@ -157,17 +159,12 @@ def _write_in_transaction(
 
     If the answer to the commit is lost, the rows are known.
     """
-
-    def attempt() -> Flow[Outcome]:
-        outcome = yield from execute_in(session, log, statement, rows, options)
-        yield from commit(session, log)
-        return outcome
-
     retries = Retries(conflict_retry())
     while (yield from retries.next()):
-        log = Log(Isolation.SERIALIZABLE)
+        transaction = Transaction(session, Isolation.SERIALIZABLE)
         try:
-            return (yield from finish(session, log, attempt()))
+            flow = execute_in(session, transaction, statement, rows, options)
+            return (yield from transaction.commit_after(flow))
         except SerializationError as error:
             retries.failed(error)
     raise AssertionError("a policy ends with an attempt or with an error")

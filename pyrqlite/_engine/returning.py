@@ -54,8 +54,12 @@ def _explain(session: Session, prepared: Prepared, text: str) -> Flow[str | None
     """
     if prepared.schema is None:
         return None
-    log = session.transaction
-    earlier = log.items if log is not None and log.changes_schema else ()
+    transaction = session.transaction
+    earlier = (
+        transaction.history.items
+        if transaction is not None and transaction.history.changes_schema
+        else ()
+    )
     found = yield from dry_run(session, [*earlier, item(f"EXPLAIN {text}", prepared.values)])
     result = found.results[-1]
     if result.error is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.send import (
@@ -17,13 +17,15 @@ from pyrqlite._cluster.send import (
 )
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.transaction.mode import Mode
-from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._transport.io import Flow, Request, RequestKind
 from pyrqlite.errors import InterfaceError, InternalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
+
+if TYPE_CHECKING:
+    from pyrqlite._engine.transaction.transaction import Transaction
 
 DEFAULT: Any = object()
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
@@ -147,7 +149,7 @@ class Session:
     state: ConnectionState
     mode: Mode
     # None between transactions.
-    transaction: Log | None = None
+    transaction: Transaction | None = None
     # How many pipeline blocks are open.
     pipelines: int = 0
     # The last transaction had a conflict. The next one reads at the leader and predicts nothing.
@@ -163,19 +165,6 @@ class Session:
     def is_pipelined(self) -> bool:
         """Whether a pipeline block is open, in which writes have no results."""
         return self.pipelines > 0
-
-    def open_log(self, *, writes: bool = True) -> Log | None:
-        """Return the transaction that the next statement belongs to; None if the statement is applied at once."""
-        mode = self.mode
-        if self.transaction is None and (mode.is_always_open or (writes and not mode.autocommit)):
-            self.transaction = Log(mode.isolation, explicit=mode.like_sqlite3)
-        return self.transaction
-
-    def drop(self) -> None:
-        """Forget the open transaction, if there is one."""
-        if self.transaction is not None:
-            self.transaction.dropped = True
-        self.transaction = None
 
 
 def send_statements(

@@ -9,7 +9,7 @@ from pyrqlite._engine.foreign_keys import refuse_actions
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
-from pyrqlite._engine.transaction.execute import execute_in, own_schema
+from pyrqlite._engine.transaction.execute import execute_in
 from pyrqlite._engine.transaction.locks import lock_timeout
 from pyrqlite._sql.dml import parse_insert
 from pyrqlite._sql.identifiers import fold
@@ -99,14 +99,16 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
 
 def check_foreign_keys(session: Session, statement: Statement) -> Flow[None]:
     """Raise NotSupportedError if foreign keys may change rows. This is for programs that have them off."""
-    log = session.transaction
-    if statement.verb == "DROP" and (log is None or not (log.writes or log.observations)):
+    transaction = session.transaction
+    if statement.verb == "DROP" and (
+        transaction is None or not (transaction.history.writes or transaction.history.observations)
+    ):
         session.database.expire_schema()  # another client may have added a table
     schema = yield from current_schema(session)
     if schema is None or not schema.enforces_foreign_keys:
         return
-    if log is not None and log.changes_schema:
-        schema = yield from own_schema(session, log)
+    if transaction is not None and transaction.history.changes_schema:
+        schema = yield from transaction.own_schema()
     yield from refuse_actions(statement, schema, partial(_is_true, session))
 
 

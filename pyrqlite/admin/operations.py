@@ -173,8 +173,8 @@ def change_schema(session: Session, statements: Sequence[str]) -> Flow[None]:
 
 def check_no_transaction(session: Session, what: str) -> None:
     """Raise ProgrammingError if a transaction is open; `what` is about to happen."""
-    log = session.transaction
-    if log is not None and log.is_open:
+    transaction = session.transaction
+    if transaction is not None and transaction.is_open:
         raise ProgrammingError(
             f"the connection is in a transaction: commit or roll back before {what}"
         )

@@ -217,8 +217,8 @@ class AsyncConnection(BaseConnection[R]):
                 "a transaction is open: await set_autocommit(True), which commits it"
             )
         self.session.mode = self._mode.with_autocommit(value)
-        if value > 0:
-            self.session.drop()
+        if value > 0 and self._transaction is not None:
+            self._transaction.discard()
 
     async def set_autocommit(self, value: int) -> None:
         """Set whether each statement is applied at once. True commits an open transaction."""

@@ -66,11 +66,11 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
     query(local, join)
     other.execute("UPDATE line SET n = 1 WHERE id = 1")
     local.execute("INSERT INTO line VALUES (101, 1, 0)")
-    log = local.session.transaction
-    assert log is not None
-    assert log.observations[0].times is not None, sent.paths
+    transaction = local.session.transaction
+    assert transaction is not None
+    assert transaction.history.observations[0].times is not None, sent.paths
     local.commit()
-    assert log.conflicts == 0
+    assert transaction.conflicts == 0
     for change in ("UPDATE line SET n = 1 WHERE id = 4", "INSERT INTO line VALUES (100, 0, 0)"):
         query(local, join)
         other.execute(change)
@@ -83,9 +83,9 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
 def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) -> None:
     """The clock of the file is as late as the leader's, but the name of the row is older in it."""
     assert query(local, BY_KEY, 1) == [("a",)]
-    log = local.session.transaction
-    assert log is not None
-    [seen] = log.observations
+    transaction = local.session.transaction
+    assert transaction is not None
+    [seen] = transaction.history.observations
     assert seen.times is not None
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     seen.time = 2**62

@@ -9,7 +9,7 @@ from typing import Any
 from unittest import mock
 
 from pyrqlite import Connection
-from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._engine.transaction.history import History
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
@@ -56,10 +56,10 @@ def counting(connection: Connection) -> Counting:
 def without_assertions() -> Iterator[None]:
     """Commits that apply their writes and look at nothing again: what the assertions are worth."""
     with (
-        mock.patch.object(Log, "observed", return_value={}),
-        mock.patch.object(Log, "is_consistent", True),
-        mock.patch.object(Log, "age", 0.0),
-        mock.patch.object(Log, "change_in", return_value=None),
+        mock.patch.object(History, "observed", return_value={}),
+        mock.patch.object(History, "is_consistent", True),
+        mock.patch.object(History, "age", 0.0),
+        mock.patch.object(History, "change_in", return_value=None),
     ):
         yield
 

@@ -20,7 +20,7 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._engine.transaction.transaction import Log
+from pyrqlite._engine.transaction.history import History
 from pyrqlite._transport.io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.plain_http import send_once
@@ -428,7 +428,7 @@ class TestPipeline:
     def test_every_statement_costs_one_without_it(
         self, one: Connection, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(Log, "age", 0.0)  # slow transactions look again before they commit
+        monkeypatch.setattr(History, "age", 0.0)  # slow transactions look again before they commit
         query(one, "SELECT 1 FROM u")
         one.commit()
         carried = counting(one)

@@ -10,8 +10,9 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
 from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import lock_queue, versions
-from pyrqlite._engine.transaction.locks import abandon_locks, release_locks
-from pyrqlite._engine.transaction.transaction import Log, Observation
+from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.locks import Lock
+from pyrqlite._engine.transaction.steps import Observation
 from pyrqlite._engine.write import check_all
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._plan.regions import SCHEMA
@@ -35,99 +36,115 @@ _TOO_BUSY = (
 )
 
 
-def commit(session: Session, log: Log) -> Flow[None]:
-    """Apply the writes of a transaction.
+class Commit:
+    """The requests that commit one transaction."""
 
-    Raises SerializationError if the transaction would read something else now; then nothing is applied.
-    """
-    if log.failed is not None:
-        raise log.failed
-    if not log.writes:
-        yield from _validate_reads(session, log)
-        abandon_locks(session, log)
-        yield from release_locks(session)
-        return
-    if log.age > _MAX_UNCHECKED_SECONDS or log.has_read_follower:
+    def __init__(self, session: Session, history: History, lock: Lock) -> None:
+        self._session, self._history, self._lock = session, history, lock
+        # How often the writes were refused because a region of the read set was newer.
+        self.conflicts = 0
+
+    def run(self) -> Flow[None]:
+        """Apply the writes and release the lock.
+
+        Raises SerializationError if the transaction would read something else now; then nothing is applied.
+        """
+        if not self._history.writes:
+            yield from _validate_reads(self._session, self._history)
+            yield from self._lock.release()
+            return
+        yield from _repeat_reads(self._session, self._unversioned_reads())
+        yield from self._apply_and_unlock()
+        if self._history.changes_schema:
+            self._session.database.expire_schema()
+
+    def _unversioned_reads(self) -> list[Observation]:
+        """Return the reads that may be stale although no version says so, which would be a lost update."""
+        history, schema = self._history, self._session.database.schema_cache.schema
+        if history.age <= _MAX_UNCHECKED_SECONDS and not history.has_read_follower:
+            return []
+        tracked = frozenset() if schema is None or history.has_read_follower else schema.tracked
+        return [
+            each
+            for each in history.observations
+            if each.after is None and not each.is_random and each.access.tables - tracked
+        ]
+
+    def _apply_and_unlock(self) -> Flow[None]:
+        """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
+        session, history = self._session, self._history
+        items = history.items
+        if self._lock.holder is not None:
+            items.append(lock_queue.release([self._lock.holder]))
+        # Other transactions that read these regions conflict with this one.
+        shared = history.write_set.intersection(history.observed())
         schema = session.database.schema_cache.schema
-        tracked = frozenset() if schema is None or log.has_read_follower else schema.tracked
-        reads = [each for each in log.observations if each.after is None and not each.is_random]
-        yield from _repeat_reads(session, [each for each in reads if each.access.tables - tracked])
-    items = log.items
-    if log.holder is not None:
-        items.append(lock_queue.release([log.holder]))
-    # Other transactions that read these names conflict with this one.
-    shared = log.written.intersection(log.observed())
-    schema = session.database.schema_cache.schema
-    asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
-    if asks_queue:
-        items.append(lock_queue.count_waiting(shared))
-    results = yield from retry_missing_table(
-        session, QUEUE, lambda: _apply_writes(session, log, items)
-    )
-    if log.holder is not None:
-        session.database.locks.leave(log.holder)
-        log.holder = None
-    others_wait = asks_queue and bool(results[-1].rows_affected)
-    if (
-        log.conflicts > _ATTEMPTS_BEFORE_LOCK
-        or session.database.locks.is_wanted(shared)
-        or others_wait
-    ):
-        # A client that never conflicts takes no lock, and would always be faster than those that wait for one.
-        session.contended_names = shared
-    if log.changes_schema:
-        session.database.expire_schema()
+        asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
+        if asks_queue:
+            items.append(lock_queue.count_waiting(shared))
+        results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
+        self._lock.leave_queue()
+        others_wait = asks_queue and bool(results[-1].rows_affected)
+        if (
+            self.conflicts > _ATTEMPTS_BEFORE_LOCK
+            or session.database.locks.is_wanted(shared)
+            or others_wait
+        ):
+            # Else a client that never conflicts takes no lock, and starves those that wait for one.
+            session.contended_names = shared
 
+    def _apply_writes(self, items: Sequence[Item]) -> Flow[Sequence[Result]]:
+        """Send the writes and the statements for the queue, and return their results."""
+        session, history = self._session, self._history
+        answer = yield from self._send_writes(items)
+        failure = history.failure_in(answer.results)
+        if failure is not None:
+            if isinstance(failure, ProgrammingError) or not isinstance(failure, OperationalError):
+                # A write of a pipeline has failed, perhaps since something that was read has changed.
+                yield from validate(session, history)
+            raise failure
+        check_all(answer.results)
+        return answer.results
 
-def _apply_writes(session: Session, log: Log, items: Sequence[Item]) -> Flow[Sequence[Result]]:
-    """Send the writes and the statements for the queue, and return their results."""
-    answer = yield from _send_writes(session, log, items)
-    failure = log.failure_in(answer.results)
-    if failure is not None:
-        if isinstance(failure, ProgrammingError) or not isinstance(failure, OperationalError):
-            # A write of a pipeline has failed, perhaps since something that was read has changed.
-            yield from _validate(session, log)
-        raise failure
-    check_all(answer.results)
-    return answer.results
+    def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
+        """Send the writes; if something that was read is newer, validate it and send them again.
 
-
-def _send_writes(session: Session, log: Log, items: Sequence[Item]) -> Flow[Answer]:
-    """Send the writes; if something that was read is newer, validate it and send them again.
-
-    After `_ATTEMPTS_BEFORE_HOLD` a hold keeps the other clients from writing meanwhile.
-    """
-    timeout = session.options.timeout
-    begins_with_write = parse(log.writes[0].statement).kind is StatementKind.WRITE
-    has_hold = False
-    try:
-        for attempt in range(_MOST_ATTEMPTS):
-            if attempt >= _ATTEMPTS_BEFORE_HOLD:
-                yield from _send_hold(session, versions.hold(session.database.clock.next()))
-                has_hold = True
-            if attempt:
-                yield from _validate(session, log)
-            notes = checked_notes(session, log.written, log.observed(), waits=not has_hold)
-            with suppress(NewerError):
-                answer = yield from send_write(
-                    session,
-                    items,
-                    EXECUTE,
-                    timeout,
-                    notes,
-                    begins_with_write=begins_with_write,
+        After `_ATTEMPTS_BEFORE_HOLD` a hold keeps the other clients from writing meanwhile.
+        """
+        session, history = self._session, self._history
+        timeout = session.options.timeout
+        begins_with_write = parse(history.writes[0].statement).kind is StatementKind.WRITE
+        has_hold = False
+        try:
+            for attempt in range(_MOST_ATTEMPTS):
+                if attempt >= _ATTEMPTS_BEFORE_HOLD:
+                    yield from _send_hold(session, versions.hold(session.database.clock.next()))
+                    has_hold = True
+                if attempt:
+                    yield from validate(session, history)
+                notes = checked_notes(
+                    session, history.write_set, history.observed(), waits=not has_hold
                 )
-                break
-            log.conflicts += 1
-        else:
-            raise SerializationError(_TOO_BUSY)
-    except SerializationError:
+                with suppress(NewerError):
+                    answer = yield from send_write(
+                        session,
+                        items,
+                        EXECUTE,
+                        timeout,
+                        notes,
+                        begins_with_write=begins_with_write,
+                    )
+                    break
+                self.conflicts += 1
+            else:
+                raise SerializationError(_TOO_BUSY)
+        except SerializationError:
+            if has_hold:
+                yield from _send_hold(session, versions.END_HOLD)
+            raise
         if has_hold:
             yield from _send_hold(session, versions.END_HOLD)
-        raise
-    if has_hold:
-        yield from _send_hold(session, versions.END_HOLD)
-    return answer
+        return answer
 
 
 def _send_hold(session: Session, item: Item) -> Flow[None]:
@@ -135,32 +152,20 @@ def _send_hold(session: Session, item: Item) -> Flow[None]:
         yield from send_repeatable(session, [item])
 
 
-def check_consistent(session: Session, log: Log) -> Flow[None]:
-    """Raise SerializationError if what the transaction has read was never the state of the database."""
-    if not log.is_consistent:
-        try:
-            yield from _validate(session, log)
-        except SerializationError as error:
-            log.failed = error
-            abandon_locks(session, log)
-            yield from release_locks(session)
-            raise
-
-
-def _validate_reads(session: Session, log: Log) -> Flow[None]:
+def _validate_reads(session: Session, history: History) -> Flow[None]:
     """Raise SerializationError if the reads could not have been made at one moment."""
     for _ in range(_MOST_ATTEMPTS):
-        if log.is_consistent or not (yield from _validate(session, log)):
+        if history.is_consistent or not (yield from validate(session, history)):
             return
     raise SerializationError(_TOO_BUSY)
 
 
-def _validate(session: Session, log: Log) -> Flow[bool]:
+def validate(session: Session, history: History) -> Flow[bool]:
     """Repeat the reads that others may have changed, and return whether there are any.
 
     Raises SerializationError if the result of one has changed.
     """
-    observed = log.observed()
+    observed = history.observed()
     if not observed:
         return False
     answer = yield from send_query(session, [versions.newer_names(observed)], "linearizable")
@@ -168,13 +173,13 @@ def _validate(session: Session, log: Log) -> Flow[bool]:
     if SCHEMA in newer:
         session.database.expire_schema()
         schema = yield from current_schema(session)
-        if schema is None or not log.means_same_in(
+        if schema is None or not history.means_same_in(
             schema, session.database.schema_cache.time_of(schema)
         ):
             raise SerializationError(
                 "another client has changed the schema of what this transaction uses: run the transaction again"
             )
-    yield from _repeat_reads(session, log.affected(newer))
+    yield from _repeat_reads(session, history.affected(newer))
     return bool(newer)
 
 

@@ -1,7 +1,7 @@
 """Run statements inside a transaction.
 
 A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
-a dry run. The log records each result with the names of what it depends on. The commit validates them.
+a dry run. The history records each result with the regions that it depends on. The commit validates them.
 """
 
 from __future__ import annotations
@@ -10,16 +10,15 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from pyrqlite._engine.dry_run import run_after_writes
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
-from pyrqlite._engine.schema import current_schema, schema_after
+from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
-from pyrqlite._engine.transaction.locks import lock
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.transaction import Log, Observation, ObservedRows
+from pyrqlite._engine.transaction.steps import Observation, ObservedRows
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.write import write_in
 from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of_many
 from pyrqlite._plan.columns import HEX, with_long_reals
@@ -38,19 +37,19 @@ from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 
 def execute_in(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     statement: Statement,
     rows: Rows,
     options: CallOptions,
 ) -> Flow[Outcome]:
     """Run one statement as part of a transaction."""
-    _check_usable(log)
+    transaction.check_usable()
     if options.queue:
         raise NotSupportedError(
             "a queued write cannot be part of a transaction: use an autocommit connection"
         )
-    yield from _lock_first(session, log, statement)
-    schema = yield from _schema(session, log, statement)
+    yield from _lock_first(session, transaction, statement)
+    schema = yield from _schema(session, transaction, statement)
     kind = statement.kind
     if kind is StatementKind.EMPTY:
         return Outcome()
@@ -60,29 +59,32 @@ def execute_in(
     if kind is StatementKind.READ or is_plain:
         prepared = yield from prepare(session, statement, rows, options, schema, constant=True)
         show = _read_plain if is_plain else _read
-        return (yield from show(session, log, prepared, options))
+        return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
     query = None if any(rows) else query_with_random_default(statement, schema)
     if query is not None:
         # It would be refused. But the migrations of a new database copy no rows, and so need no DEFAULT.
         found = yield from execute_in(
-            session, log, parse(f"SELECT EXISTS ({query})"), [()], options
+            session, transaction, parse(f"SELECT EXISTS ({query})"), [()], options
         )
         if not found.rows[0][0]:
             session.state.changes = 0
             return Outcome(rowcount=0)
-    return (yield from write_in(session, log, statement, rows, options, schema))
+    earlier_writes = len(transaction.history.writes)
+    outcome = yield from write_in(session, transaction, statement, rows, options, schema)
+    _note_told(transaction, earlier_writes, outcome)
+    return outcome
 
 
-def _check_usable(log: Log) -> None:
-    if log.failed is not None:
-        raise OperationalError(
-            f"the transaction has failed, and has to be rolled back before anything else: {log.failed}"
-        )
+def _note_told(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:
+    """Record the outcome of a write, wherever it came from. `executemany` without rows adds no write."""
+    history = transaction.history
+    if len(history.writes) > earlier_writes and history.writes[-1].is_observed:
+        history.note_told([(outcome.rowcount, outcome.lastrowid), *outcome.rows])
 
 
-def _lock_first(session: Session, log: Log, statement: Statement) -> Flow[None]:
+def _lock_first(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:
     """Wait for other transactions before this statement, if that is better than a conflict with them.
 
     Writers wait for each other if the connection is like one of `sqlite3`. Others lock what the last transaction
@@ -91,35 +93,35 @@ def _lock_first(session: Session, log: Log, statement: Statement) -> Flow[None]:
     if session.mode.like_sqlite3:
         writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
         if writes or statement.locks or session.has_conflicted:
-            yield from lock(session, log, frozenset({WHOLE_DATABASE}))
-    elif session.contended_names and not log.observations and not log.writes:
+            yield from transaction.lock.acquire(frozenset({WHOLE_DATABASE}))
+    elif (
+        session.contended_names
+        and not transaction.history.observations
+        and not transaction.history.writes
+    ):
         names, session.contended_names = session.contended_names, frozenset()
         if not statement.locks:
-            yield from lock(session, log, names)
+            yield from transaction.lock.acquire(names)
 
 
-def _schema(session: Session, log: Log, statement: Statement) -> Flow[Schema | None]:
+def _schema(
+    session: Session, transaction: Transaction, statement: Statement
+) -> Flow[Schema | None]:
     """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
-    if log.changes_schema and not (
-        _ignores_schema(statement) or (log.copy is not None and log.copy.knows(statement))
+    if transaction.history.changes_schema and not (
+        _ignores_schema(statement)
+        or (transaction.copy is not None and transaction.copy.knows(statement))
     ):
-        return (yield from own_schema(session, log))
-    if statement.kind is StatementKind.DEFINITION and not (log.observations or log.writes):
+        return (yield from transaction.own_schema())
+    if statement.kind is StatementKind.DEFINITION and not (
+        transaction.history.observations or transaction.history.writes
+    ):
         # The commit compares it with what the names meant before, so it must not be an old one.
         session.database.expire_schema()
     schema = yield from current_schema(session)
     if schema is not None:
-        log.note_schema(schema, session.database.schema_cache.time_of(schema))
+        transaction.history.note_schema(schema, session.database.schema_cache.time_of(schema))
     return schema
-
-
-def own_schema(session: Session, log: Log) -> Flow[Schema]:
-    """Return the schema after the DDL of the transaction."""
-    if log.schema is None and log.copy is not None:
-        log.schema = log.copy.schema()
-    if log.schema is None:
-        log.schema = yield from schema_after(session, log.items)
-    return log.schema
 
 
 def _ignores_schema(statement: Statement) -> bool:
@@ -132,41 +134,53 @@ def _ignores_schema(statement: Statement) -> bool:
 # Reads
 
 
-def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
+def _read(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
     query = Query(prepared.original, prepared.statement, prepared.values)
-    is_observed = log.isolation is Isolation.SERIALIZABLE or prepared.original.locks
+    is_observed = transaction.history.isolation is Isolation.SERIALIZABLE or prepared.original.locks
     find_access = partial(access_of_many, prepared.completed, prepared.given)
     access = find_access(prepared.schema)
     if prepared.original.locks:
-        yield from lock(
-            session,
-            log,
+        yield from transaction.lock.acquire(
             access.read_set - {Region.unspecified_rows(table) for table in access.tables},
         )
     keys = [] if access.keys is None else [access.keys]
-    items = [versions.CLOCK, *keys] if is_observed or (keys and log.writes) else ()
+    items = [versions.CLOCK, *keys] if is_observed or (keys and transaction.history.writes) else ()
     # Who has a lock has to see what its last owner has written.
-    allows_local = log.isolation is Isolation.SERIALIZABLE and not log.writes and log.holder is None
+    allows_local = (
+        transaction.history.isolation is Isolation.SERIALIZABLE
+        and not transaction.history.writes
+        and transaction.lock.holder is None
+    )
     snapshot = Snapshot(items, access if allows_local and ANYTHING not in access.read_set else None)
-    is_changed = log.has_changed(access.read_set)
+    is_changed = transaction.history.has_changed(access.read_set)
     try:
         if not is_changed:
             try:
-                outcome = yield from _read_stored(session, log, read, query, options, snapshot)
+                outcome = yield from _read_stored(
+                    session, transaction, read, query, options, snapshot
+                )
             except DatabaseError:
                 # The transaction may have replaced the value that the query fails for.
-                is_changed = bool(snapshot.answered) and log.has_changed(access.wide)
+                is_changed = bool(snapshot.answered) and transaction.history.has_changed(
+                    access.wide
+                )
                 if not is_changed:
                     raise
-            if keys and log.writes and not is_changed:
-                is_changed = log.has_changed(access.with_keys(snapshot.results[1].check().values))
+            if keys and transaction.history.writes and not is_changed:
+                is_changed = transaction.history.has_changed(
+                    access.with_keys(snapshot.results[1].check().values)
+                )
         if is_changed:
-            run = partial(run_after_writes, session, log)
+            run = transaction.run_after_writes
             outcome = yield from read_rows(session, query, run, snapshot)
     except DatabaseError as error:
         if is_observed and any(result.error for _, result in snapshot.answered):
-            observation = _answer_in(session, log, prepared, find_access, snapshot, is_changed)
-            log.observe_error(observation, error)
+            observation = _answer_in(
+                session, transaction, prepared, find_access, snapshot, is_changed
+            )
+            transaction.history.add_error(observation, error)
         raise
     if is_observed:
         long_reals = not session.database.capabilities.has_exact_json_reals
@@ -180,20 +194,22 @@ def _read(session: Session, log: Log, prepared: Prepared, options: CallOptions) 
             outcome.rows,
             [*keys, item(again.text, query.values)],
             again.read,
-            log.items if is_changed else None,
+            transaction.history.items if is_changed else None,
             is_ordered=again.is_ordered,
             is_random=again.is_random,
             times=snapshot.times,
         )
-        log.observe(observation)
-        if prepared.schema is not None and log.isolation is Isolation.SERIALIZABLE:
-            log.own.note_rows(prepared.original, prepared.given[0], prepared.schema, outcome.rows)
+        transaction.history.add_read(observation)
+        if prepared.schema is not None and transaction.history.isolation is Isolation.SERIALIZABLE:
+            transaction.history.own.note_rows(
+                prepared.original, prepared.given[0], prepared.schema, outcome.rows
+            )
     return outcome
 
 
 def _read_stored(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     reader: Callable[[Session, Query, CallOptions, Snapshot], Flow[Outcome]],
     query: Query,
     options: CallOptions,
@@ -206,7 +222,8 @@ def _read_stored(
         return (yield from reader(session, query, options, snapshot))
     finally:
         if snapshot.answered:
-            log.has_read_follower |= not options.read_kind.led
+            if not options.read_kind.led:
+                transaction.history.note_follower_read()
             if snapshot.results and options.read_kind is RequestKind.READ:
                 _check_version(session, snapshot.results[0])
 
@@ -243,29 +260,37 @@ def _repetition(statement: Statement, width: int, long_reals: bool) -> _Repetiti
 
 
 def _read_plain(
-    session: Session, log: Log, prepared: Prepared, options: CallOptions
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
 ) -> Flow[Outcome]:
     """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
     statement = prepared.statement
     query = Query(prepared.original, statement, prepared.values)
     # Checks such as foreign_key_check read all tables: to validate them, a migration would stop all writers.
-    is_observed = log.isolation is Isolation.SERIALIZABLE and shows_schema(statement)
+    is_observed = transaction.history.isolation is Isolation.SERIALIZABLE and shows_schema(
+        statement
+    )
     snapshot = Snapshot([versions.CLOCK] if is_observed else ())
-    is_changed = log.changes_schema or bool(log.writes and sees_writes(statement))
+    is_changed = transaction.history.changes_schema or bool(
+        transaction.history.writes and sees_writes(statement)
+    )
     if is_changed:
-        run = partial(run_after_writes, session, log)
+        run = transaction.run_after_writes
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)
     else:
-        outcome = yield from _read_stored(session, log, read_plain, query, options, snapshot)
+        outcome = yield from _read_stored(
+            session, transaction, read_plain, query, options, snapshot
+        )
     if is_observed:
-        log.observe(_answer_in(session, log, prepared, lambda _: ONLY_SCHEMA, snapshot, is_changed))
+        transaction.history.add_read(
+            _answer_in(session, transaction, prepared, lambda _: ONLY_SCHEMA, snapshot, is_changed)
+        )
     return outcome
 
 
 def _answer_in(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     prepared: Prepared,
     find_access: FindAccess,
     snapshot: Snapshot,
@@ -282,7 +307,7 @@ def _answer_in(
         _errors_or_rows(results),
         items,
         _errors_or_rows,
-        log.items if is_changed else None,
+        transaction.history.items if is_changed else None,
     )
 
 

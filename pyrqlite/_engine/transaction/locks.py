@@ -11,8 +11,6 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import lock_queue
-from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.transaction import Log
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.errors import statement_error
@@ -62,25 +60,47 @@ def lock_timeout(session: Session) -> float | None:
     return session.options.timeout
 
 
-def lock(session: Session, log: Log, names: frozenset[str]) -> Flow[None]:
-    """Wait until nobody else holds a lock of these names, and hold it until the transaction ends.
+class Lock:
+    """The one lock of a transaction. It saves conflicts; the commit is validated with or without it."""
 
-    Raises OperationalError, "database is locked", if that takes longer than the option `lock_timeout`.
-    A holder that keeps others waiting for too long is overtaken. A transaction has one lock: a second one is
-    ignored, since it could lead to a deadlock.
-    """
-    if log.holder is not None or not names:
-        return
-    holder = log.holder = lock_queue.new_holder()
-    queue = session.database.locks
-    timer = _LockTimer(queue, lock_timeout(session))
-    queue.join(names, holder)
-    try:
-        yield from release_locks(session)
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        # The name on its tickets; None unless it is held or waited for.
+        self.holder: str | None = None
+
+    def acquire(self, names: frozenset[str]) -> Flow[None]:
+        """Wait until nobody else holds a lock of these names.
+
+        Raises OperationalError, "database is locked", if that takes longer than the option `lock_timeout`.
+        A holder that keeps others waiting for too long is overtaken. If the lock is held already, this does
+        nothing: to wait for a second one could lead to a deadlock.
+        """
+        if self.holder is not None or not names:
+            return
+        database = self._session.database
+        holder = self.holder = lock_queue.new_holder()
+        timer = _LockTimer(database.locks, lock_timeout(self._session))
+        database.locks.join(names, holder)
+        try:
+            yield from release_locks(self._session)
+            yield from self._wait_in_process(holder, timer)
+            yield from self._wait_in_cluster(names, holder, timer)
+        except BaseException:
+            self.abandon()
+            raise
+        if lock_queue.WHOLE_DATABASE in names:
+            # Later commits then have larger keys, as in SQLite: programs count the rows before one.
+            database.row_keys.clear()
+
+    def _wait_in_process(self, holder: str, timer: _LockTimer) -> Flow[None]:
+        queue = self._session.database.locks
         while (other := queue.first_before(holder)) is not None:
             if timer.may_overtake(other):
                 queue.leave(other)
             yield Sleep(_PAUSE_SECONDS)
+
+    def _wait_in_cluster(self, names: frozenset[str], holder: str, timer: _LockTimer) -> Flow[None]:
+        session = self._session
         query = lock_queue.first_other(names, holder)
         take = [lock_queue.take(names, holder), query]
         results = yield from retry_missing_table(session, QUEUE, lambda: _send(session, *take))
@@ -89,12 +109,23 @@ def lock(session: Session, log: Log, names: frozenset[str]) -> Flow[None]:
                 yield from _send(session, lock_queue.release([other]))
             yield Sleep(_PAUSE_SECONDS)
             results = (yield from send_query(session, [query])).results
-        if lock_queue.WHOLE_DATABASE in names:
-            # Later commits then have larger keys, as in SQLite: programs count the rows before one.
-            session.database.row_keys.clear()
-    except BaseException:
-        abandon_locks(session, log)
-        raise
+
+    def release(self) -> Flow[None]:
+        """Give the lock up, and delete its tickets."""
+        self.abandon()
+        yield from release_locks(self._session)
+
+    def abandon(self) -> None:
+        """Give the lock up without a request. The next `release_locks` deletes its tickets."""
+        if self.holder is not None:
+            self._session.database.locks.abandoned.add(self.holder)
+            self.leave_queue()
+
+    def leave_queue(self) -> None:
+        """Let the next transaction of this process go on. The caller sees to the tickets."""
+        if self.holder is not None:
+            self._session.database.locks.leave(self.holder)
+            self.holder = None
 
 
 def _send(session: Session, *items: Item) -> Flow[Sequence[Result]]:
@@ -119,13 +150,13 @@ def _run_in_turn(session: Session, flow: Flow[Outcome], unless: str | None) -> F
         answer = yield from send_query(session, [unless], "strong")
         if answer.results[0].check().values[0][0]:
             return Outcome()
-    log = Log(Isolation.SERIALIZABLE)
-    yield from lock(session, log, frozenset({lock_queue.WHOLE_DATABASE}))
+    lock = Lock(session)
+    yield from lock.acquire(frozenset({lock_queue.WHOLE_DATABASE}))
     try:
         try:
             result = yield from flow
         finally:
-            abandon_locks(session, log)
+            lock.abandon()
     except Error:
         yield from release_locks(session)
         raise
@@ -148,14 +179,6 @@ def _must_wait(session: Session) -> Flow[bool]:
     with suppress(ProgrammingError):  # the table may be gone: the known schema can be old
         return answer.results[0].check().values[0][0] is not None
     return False
-
-
-def abandon_locks(session: Session, log: Log) -> None:
-    """Note that a transaction has ended, and that its tickets have still to be deleted."""
-    if log.holder is not None:
-        session.database.locks.leave(log.holder)
-        session.database.locks.abandoned.add(log.holder)
-        log.holder = None
 
 
 def release_locks(session: Session) -> Flow[None]:

@@ -1,424 +1,289 @@
-"""The log of a transaction: its writes, which the commit applies, and its reads, which the commit validates."""
+"""A transaction from its beginning to its end. The server knows nothing of it before the commit.
+
+    IDLE -> ACTIVE -> COMMITTING -> ENDED
+              |           | (only in the mode of sqlite3)
+              +-> FAILED <+
+
+A rollback leads from any status to ENDED.
+"""
 
 from __future__ import annotations
 
+import enum
 import sqlite3
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, field, replace
-from time import monotonic
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import TypeVar
 
+from pyrqlite._engine.dry_run import DryRun, dry_run
+from pyrqlite._engine.schema import schema_after
+from pyrqlite._engine.session import Session
+from pyrqlite._engine.transaction.commit import Commit, validate
+from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.local_copy import LocalCopy
+from pyrqlite._engine.transaction.lock_queue import named_lock
+from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.prediction import Effect, OwnRows
-from pyrqlite._plan.access import ONLY_SCHEMA, Access, FindAccess
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
-from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
-from pyrqlite.errors import (
-    DatabaseError,
-    InvalidStatementError,
-    OperationalError,
-    ProgrammingError,
-    SerializationError,
-)
+from pyrqlite._engine.transaction.steps import Write
+from pyrqlite._plan.regions import Region
+from pyrqlite._protocol.messages import Item
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import Error, NotSupportedError, OperationalError, SerializationError
+from pyrqlite.events import note_commit
 
-# The most rows that are kept for validation. A connection that only reads may never commit.
-_MOST_ROWS = 20_000
-# With more names a commit would take longer than an occasional false conflict.
-_MOST_NAMES = 5_000
+T = TypeVar("T")
 
 
-# These errors say that the node is in trouble, not that another client has changed something.
-_NOT_OF_THE_DATA = (
-    "SQLITE_FULL",
-    "SQLITE_IOERR",
-    "SQLITE_INTERRUPT",
-    "SQLITE_BUSY",
-    "SQLITE_CORRUPT",
-)
+class Status(enum.Enum):
+    """Where a transaction is in its life."""
+
+    IDLE = enum.auto()  # it began by itself, and has nothing to apply or to validate
+    ACTIVE = enum.auto()
+    FAILED = enum.auto()  # statements raise until it is rolled back
+    COMMITTING = enum.auto()
+    ENDED = enum.auto()
 
 
-ObservedRows = Sequence[tuple[Any, ...]]
+class Transaction:
+    """One transaction of a session. Only this class sets its fields and `session.transaction`.
 
-
-@dataclass(slots=True)
-class Observation:
-    """The result of one statement: its `rows`, or counts or an error in the form of rows.
-
-    It depends on `access` and the rows `keys` of their query, as they were at `time`, by the clock of the version
-    table. If it `is_wide`, it may depend on any row of its tables, as errors do. If a local file was read, `times`
-    has the time of each name in it. To repeat it, send `items` and `read` their results; after the writes of
-    `after`, in a dry run. A query that `is_random` returns something else each time. `read_before` are the names of
-    what the earlier writes have read: the statement may see it in what they have written. `skipped` are the names
-    of the transaction's writes, if it ran without them.
+    `begin` and `for_statement` make it that of the session. The constructor alone makes one for the driver's use.
     """
 
-    statement: str
-    find_access: FindAccess
-    access: Access
-    keys: Sequence[Any]
-    time: int
-    rows: ObservedRows
-    items: Sequence[Item]
-    read: Callable[[Sequence[Result]], ObservedRows]
-    after: Sequence[Item] | None = None
-    is_ordered: bool = False
-    is_wide: bool = False
-    is_random: bool = False
-    read_before: frozenset[Region] = frozenset()
-    times: Mapping[str, int] | None = None
-    skipped: Set[Region] = frozenset()
+    def __init__(
+        self, session: Session, isolation: Isolation, *, is_explicit: bool = False
+    ) -> None:
+        self._session = session
+        self._status = Status.ACTIVE
+        # The program has asked for it, so BEGIN may not replace it.
+        self.is_explicit = is_explicit
+        # Why it has failed.
+        self.error: Exception | None = None
+        # How often its commit has met something newer.
+        self.conflicts = 0
+        self.history = History(isolation)
+        self.lock = Lock(session)
+        # The schema after its own DDL, if that is known.
+        self.schema: Schema | None = None
+        # The tables that it has created, in a local SQLite.
+        self.copy: LocalCopy | None = None
+        # SAVEPOINT has begun it, so the release of that savepoint commits it.
+        self._ends_with_release = False
 
     @property
-    def reads(self) -> frozenset[Region]:
-        """The names of everything that the result depends on."""
-        if self.is_wide:
-            return self.access.wide | self.read_before
-        if self.access.keys is not None:
-            return self.access.with_keys(self.keys) | self.read_before
-        return self.access.read_set | self.read_before
-
-    def revalidate(self, time: int, results: Sequence[Result]) -> None:
-        """Accept the results of `items` at a later time. Raises SerializationError if they differ."""
-        self.check(results)
-        self.time, self.times = time, None
-        if self.access.keys is not None and not self.is_wide:
-            before, self.keys = self.reads, results[0].check().values
-            if not self.skipped.isdisjoint(self.reads - before):
-                raise self._conflict()  # now it meets a row that the transaction has changed
-
-    def check(self, results: Sequence[Result]) -> None:
-        """Raise SerializationError if the results of `items` differ."""
-        if len(results) < len(self.items) or not self._is_same(results):
-            raise self._conflict()
-
-    def _conflict(self) -> SerializationError:
-        return SerializationError(
-            "another client has changed what this transaction has read: run the transaction again. "
-            f"The statement: {self.statement}",
-            self.statement,
-            self.reads,
-        )
-
-    def _is_same(self, results: Sequence[Result]) -> bool:
-        try:
-            rows = self.read(results)
-        except DatabaseError:
-            return False
-        now, then = [[*map(repr, each)] for each in (rows, self.rows)]  # 1 == 1.0 == True
-        if "sqlite_master" in self.access.tables:  # the driver may have created its own tables
-            now, then = [
-                [row for row in each if INTERNAL_PREFIX not in row] for each in (now, then)
-            ]
-        return now == then or (not self.is_ordered and sorted(now) == sorted(then))
-
-
-@dataclass(slots=True)
-class Write:
-    """A write, for one row or many: the statements to send, the names that they read and write, and their effect.
-
-    `is_observed` says whether the application knows its result, as it does not in a pipeline. `result` is that of a
-    dry run. If it `is_certain`, every successful run has this result. `own_key` is the column, as table.column,
-    that the driver has given values to. `schema_after` is the schema after DDL, if it is known.
-    """
-
-    statement: str
-    items: Sequence[Item]
-    find_access: FindAccess
-    access: Access
-    is_observed: bool
-    changes_schema: bool = False
-    effect: Effect | None = None
-    own_key: str = ""
-    result: Observation | None = None
-    is_certain: bool = False
-    schema_after: Schema | None = None
-
-    @property
-    def has_known_tables(self) -> bool:
-        """Whether the tables that it writes are known."""
-        return EVERYTHING not in self.access.written
-
-    def observation(
-        self,
-        time: int,
-        items: Sequence[Item],
-        read: Callable[[Sequence[Result]], ObservedRows],
-        results: Sequence[Result],
-        after: Sequence[Item] | None = None,
-    ) -> Observation:
-        """Return the result of the write, which `read` finds in the `results` of `items`, as an observation."""
-        rows = read(results)
-        return Observation(
-            self.statement, self.find_access, self.access, (), time, rows, items, read, after
-        )
-
-    def failure(self, text: str) -> Exception:
-        """Return the error to raise if the write fails with this text, after it has succeeded in a dry run."""
-        error = statement_error(text)
-        if error.sqlite_errorname in _NOT_OF_THE_DATA:
-            return error
-        if not self.is_observed:
-            error.args = (f"{error} (in a pipeline: {self.statement})",)
-            return error
-        conflict = SerializationError(
-            "another client has written something meanwhile that this write of the transaction conflicts with: "
-            f"run the transaction again. The statement: {self.statement}",
-            self.statement,
-            self.access.write_set,
-        )
-        if not self.own_key or not text.endswith(f": {self.own_key}"):
-            conflict.sqlite_errorname = error.sqlite_errorname
-        return conflict
-
-
-class Mark(NamedTuple):
-    """A savepoint: how much the log held when it was set."""
-
-    name: str
-    writes: int
-    observations: int
-
-
-@dataclass
-class Log:
-    """An open transaction.
-
-    It is `explicit` if BEGIN, or the savepoint `outermost`, has opened it. If it has `failed`, only a rollback can
-    follow. It is `dropped` after a rollback, which a statement of another task may have to notice. `schema` is the
-    one after the transaction's own DDL, and `copy` has the tables that it has created; `holder` is the name under
-    which it has locks.
-    `has_read_follower` says that another node than the leader has answered a read: it may lack a write.
-    `conflicts` counts how often its commit met something newer.
-    """
-
-    isolation: Isolation
-    explicit: bool = False
-    outermost: str | None = None
-    writes: list[Write] = field(default_factory=list)
-    observations: list[Observation] = field(default_factory=list)
-    marks: list[Mark] = field(default_factory=list)
-    failed: Exception | None = None
-    dropped: bool = False
-    schema: Schema | None = None
-    changes_schema: bool = False
-    copy: LocalCopy | None = None
-    holder: str | None = None
-    has_read_follower: bool = False
-    conflicts: int = 0
-    _schemas: set[Schema] = field(default_factory=set)
-    _schema_time: int | None = None
-    _began: float | None = None
-    own: OwnRows = field(default_factory=OwnRows)
-    _written: set[Region] = field(default_factory=set)
-    _undone_tables: set[str] = field(default_factory=set)
-    _rows: int = 0
-    # The names of observations that are not kept any more, and when they were made.
-    _forgotten: dict[Region, int] = field(default_factory=dict)
+    def status(self) -> Status:
+        """Where it is in its life."""
+        if self._status is Status.ACTIVE and not self.is_explicit and self.history.is_empty:
+            return Status.IDLE
+        return self._status
 
     @property
     def is_open(self) -> bool:
-        """Whether the transaction has begun: by BEGIN, or by a statement."""
-        return bool(self.explicit or self.writes or self.observations or self.marks)
+        """Whether it waits for a commit or a rollback."""
+        return self.status in (Status.ACTIVE, Status.FAILED)
 
-    @property
-    def items(self) -> list[Item]:
-        """The statements of all writes."""
-        return [item for write in self.writes for item in write.items]
+    # Begin
 
-    @property
-    def written(self) -> frozenset[Region]:
-        """The names of all that the writes change."""
-        return frozenset(self._written)
+    @classmethod
+    def begin(cls, session: Session, *, ends_with_release: bool = False) -> Transaction:
+        """Begin an explicit transaction.
 
-    def failure_in(self, results: Sequence[Result]) -> Exception | None:
-        """Return the error of the first write that has failed, by the results of `items`; None if none has."""
-        writes = (write for write in self.writes for _ in write.items)
-        for write, result in zip(writes, results, strict=False):
-            if result.error is not None:
-                return write.failure(result.error)
-        return None
+        It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
+        """
+        if (old := session.transaction) is not None:
+            if old.is_explicit or old.history.writes or old.history.savepoints:
+                raise OperationalError("cannot start a transaction within a transaction")
+            old.check_usable()
+            old.discard()
+        transaction = session.transaction = cls(session, session.mode.isolation, is_explicit=True)
+        transaction._ends_with_release = ends_with_release
+        return transaction
 
-    def check_open(self) -> None:
-        """Raise OperationalError if the transaction was rolled back while a statement of it ran."""
-        if self.dropped:
+    @classmethod
+    def for_statement(cls, session: Session, *, writes: bool = True) -> Transaction | None:
+        """Return the transaction of the next statement, and begin one if the mode says so.
+
+        `writes` says whether the statement writes rows. Returns None if it is applied at once.
+        """
+        mode = session.mode
+        if session.transaction is None and not mode.autocommit and (writes or mode.is_always_open):
+            session.transaction = cls(session, mode.isolation, is_explicit=mode.like_sqlite3)
+        return session.transaction
+
+    # Commit
+
+    def commit(self) -> Flow[None]:
+        """Apply the writes, and end the transaction, even if that fails.
+
+        Raises SerializationError if it would read something else now; then nothing is applied.
+        """
+        session = self._session
+        if session.is_pipelined:
+            raise NotSupportedError("commit after the pipeline block, not inside of it")
+        session.transaction, session.has_ended_transaction = None, True
+        try:
+            yield from self._commit()
+        except Error as error:
+            if session.mode.like_sqlite3:
+                # A program for `sqlite3` may repeat only the commit, which must not look like a success.
+                session.transaction = self
+                self._status, self.error = Status.FAILED, error
+            raise
+
+    def commit_after(self, flow: Flow[T]) -> Flow[T]:
+        """Run `flow`, which has all statements of a transaction of the driver, and commit."""
+        try:
+            result = yield from flow
+        except SerializationError as error:
+            note_commit(1)
+            self._note_conflict(error)
+            yield from self.abort(error)
+            raise
+        else:
+            yield from self._commit()
+            return result
+        finally:
+            self.discard()
+
+    def _commit(self) -> Flow[None]:
+        commit = Commit(self._session, self.history, self.lock)
+        self._status = Status.COMMITTING
+        is_lost = False
+        try:
+            if self.error is not None:
+                raise self.error
+            yield from commit.run()
+        except SerializationError as error:
+            is_lost = True
+            self._note_conflict(error)
+            yield from self.lock.release()
+            raise
+        finally:
+            self.discard()
+            self.conflicts = commit.conflicts or int(is_lost)
+            note_commit(self.conflicts)
+        self._session.has_conflicted = False
+
+    def _note_conflict(self, error: SerializationError) -> None:
+        """Let the next transaction read at the leader, and lock what this one had a conflict about."""
+        session = self._session
+        session.has_conflicted = True
+        # Every reader of a table depends on its unspecified rows. Clients that use other rows need not wait.
+        session.contended_names = frozenset(
+            name for name in error.names if not Region(name).is_unspecified_rows
+        )
+        session.database.row_keys.clear()
+
+    # Roll back and abort
+
+    def rollback(self) -> None:
+        """End the transaction without its writes.
+
+        It sends nothing, so a cancelled task can call it. `release_locks` then lets other processes go on.
+        """
+        if isinstance(self.error, SerializationError):
+            self._note_conflict(self.error)
+        self.discard()
+
+    def discard(self) -> None:
+        """End the transaction, and learn nothing from it for the next one."""
+        self._status = Status.ENDED
+        self.lock.abandon()
+        if self._session.transaction is self:
+            self._session.transaction = None
+
+    def abort(self, error: Exception) -> Flow[None]:
+        """Let the transaction fail, and release its lock: nobody need wait for the rollback."""
+        self.fail(error)
+        yield from self.lock.release()
+
+    def fail(self, error: Exception) -> None:
+        """Refuse all further statements, and let a commit raise `error`."""
+        if self._status is not Status.ENDED:
+            self._status, self.error = Status.FAILED, error
+
+    # Savepoints
+
+    def savepoint(self, name: str) -> None:
+        """Set a savepoint."""
+        self.history.savepoint(name)
+
+    def release(self, name: str) -> Flow[None]:
+        """Remove a savepoint and those after it. If it has begun the transaction, commit."""
+        self.history.release(name)
+        if self._ends_with_release and not self.history.savepoints:
+            yield from self.commit()
+
+    def rollback_to(self, name: str) -> None:
+        """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
+        self.history.rollback_to(name)
+        self.schema = self.copy = None
+        for write in self.history.writes:
+            if write.changes_schema:
+                self.schema = write.schema_after
+
+    # Statements
+
+    def check_usable(self) -> None:
+        """Raise OperationalError if the transaction has failed or ended."""
+        if self._status is Status.FAILED:
+            raise OperationalError(
+                f"the transaction has failed, and has to be rolled back before anything else: {self.error}"
+            )
+        if self._status is Status.ENDED:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
                 "Open a connection for each task"
             )
 
-    def change_in(self, results: Sequence[Result]) -> SerializationError | None:
-        """Return the error for the first write with another result than in its dry run; None if there is none."""
-        place = 0
-        for write in self.writes:
-            own = results[place : place + len(write.items)]
-            place += len(write.items)
-            if write.result is not None:
-                try:
-                    write.result.check(own)
-                except SerializationError as error:
-                    return error
-        return None
+    def check_consistent(self) -> Flow[None]:
+        """Abort and raise SerializationError if what was read was never the state of the database."""
+        if not self.history.is_consistent:
+            try:
+                yield from validate(self._session, self.history)
+            except SerializationError as error:
+                yield from self.abort(error)
+                raise
+
+    def lock_name(self, name: str) -> Flow[None]:
+        """Wait for a lock that the program has named."""
+        self.is_explicit = True  # else a block would replace the transaction, and lose the lock
+        yield from self.lock.acquire(named_lock(name))
 
     def add(self, write: Write, *, is_copied: bool = False) -> None:
         """Append a write. If it `is_copied`, the local copy has run it too."""
-        self.check_open()
+        self.check_usable()
         if self.copy is not None and not is_copied:
             try:
                 self.copy.follow(write.items if write.changes_schema else (), write.access.written)
             except sqlite3.Error:
                 self.copy = None
-        self.writes.append(write)
-        self._written |= write.access.write_set
-        if write.access.inserted is not None:
-            self._written.add(Region.unspecified_rows(write.access.inserted))
-        if (
-            SCHEMA not in write.access.write_set
-        ):  # a PRAGMA changes no rows, and DDL ends predictions
-            self.own.add(write.access.written, write.effect)
+        self.history.add_write(write)
         if write.changes_schema:
-            self.changes_schema, self.schema = True, write.schema_after
+            self.schema = write.schema_after
 
-    def has_changed(self, reads: frozenset[Region]) -> bool:
-        """Return whether the transaction may have changed anything with these names."""
-        if ANYTHING in reads or EVERYTHING in self._written:
-            return bool(self.writes)
-        return not reads.isdisjoint(self._written)
+    def run_after_writes(self, items: Sequence[Item]) -> Flow[DryRun]:
+        """Return the results of `items` in a dry run after the writes so far.
 
-    @property
-    def age(self) -> float:
-        """The seconds since the first observation."""
-        return 0.0 if self._began is None else monotonic() - self._began
-
-    def note_schema(self, schema: Schema, time: int) -> None:
-        """Note that a statement was analysed with this schema, which was loaded at this time."""
-        self._schemas.add(schema)
-        self._schema_time = time if self._schema_time is None else min(time, self._schema_time)
-
-    def means_same_in(self, schema: Schema, time: int) -> bool:
-        """Return whether all statements mean the same by another schema, of this time.
-
-        Reads are repeated, so they may use changed tables. Writes may not: what they return and the defaults that
-        the driver has filled in are those of the old table.
+        If one of those fails now, or has another result than it had, this aborts and raises.
         """
-        self._schema_time = time
-        statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
-        written = self._undone_tables.union(*(write.access.tables for write in self.writes))
-        return (
-            not self._forgotten
-            and all(each.find_access(schema) == each.access for each in statements)
-            and all(schema.defines_as(old, written) for old in self._schemas)
-        )
+        earlier = self.history.items
+        found = yield from dry_run(self._session, [*earlier, *items])
+        self.check_usable()
+        error = self.history.failure_in(found.results) or self.history.change_in(found.results)
+        if error is not None:
+            yield from self.abort(error)
+            raise error
+        return found._replace(results=found.results[len(earlier) :])
 
-    def observe(self, observation: Observation) -> None:
-        """Add an observation. If there are too many rows to repeat, only the names of all observations are kept."""
-        if observation.after is not None:
-            reads = (write.access.read_set for write in self.writes)
-            observation.read_before = frozenset[Region]().union(*reads)
-            observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
-        elif self.writes:
-            observation.skipped = self._written  # a copy for each read would take too long
-        self._began = self._began or monotonic()
-        self.observations.append(observation)
-        self._rows += 1 + len(observation.rows)
-        if self._rows > _MOST_ROWS:
-            if self.marks:
-                self._widen_writes(self.marks[0])
-            _add_times(self._forgotten, self.observations)
-            self.observations, self._rows = [], 0
-            self.marks = [mark._replace(observations=0) for mark in self.marks]
+    def start_copy(self, schema: Schema) -> None:
+        """Make the local copy, from the schema before the first DDL."""
+        self.copy = LocalCopy.of(schema, self._session.database.capabilities.encoding)
 
-    def _widen_writes(self, mark: Mark) -> None:
-        """Let the writes after a savepoint depend on their whole tables: any row may be in the way."""
-        for observation in self.observations[mark.observations :]:
-            observation.is_wide |= bool(observation.access.write_set)
-
-    def observe_error(self, observation: Observation, error: DatabaseError) -> None:
-        """Add the observation of a failed statement. The cause is the schema, or any row of its tables."""
-        # If the local SQLite understands the statement, a trigger may have raised an error of this class.
-        if isinstance(error, ProgrammingError) and EVERYTHING in observation.access.tables:
-            self.observe(
-                replace(observation, find_access=lambda _: ONLY_SCHEMA, access=ONLY_SCHEMA)
-            )
-        elif error.sqlite_errorname not in _NOT_OF_THE_DATA:
-            self.observe(replace(observation, is_wide=True))
-
-    @property
-    def is_consistent(self) -> bool:
-        """Whether all observations were made at one time."""
-        times = {each.time for each in self.observations} | {*self._forgotten.values()}
-        return len(times) <= 1
-
-    def observed(self) -> dict[Region, int]:
-        """Return the names of all observations, each with its earliest time."""
-        times = {**self._forgotten}
-        _add_times(times, self.observations)
-        if len(times) > _MOST_NAMES:
-            earliest = min(times.values())
-            times = {ANYTHING: earliest, EVERYTHING: earliest}
-        if self._schema_time is not None:
-            times[SCHEMA] = self._schema_time
-        return times
-
-    def affected(self, newer: Iterable[str]) -> list[Observation]:
-        """Return the observations that depend on these names. Raises SerializationError if one was not kept."""
-        names = set(newer)
-        depends_on_all = not names.isdisjoint((EVERYTHING, ANYTHING))
-        if self._forgotten and (depends_on_all or not names.isdisjoint(self._forgotten)):
-            raise SerializationError(
-                "other clients have changed tables that this transaction has read, and it has read too much to "
-                "compare: run the transaction again"
-            )
-        if depends_on_all:
-            return self.observations
-        return [each for each in self.observations if not names.isdisjoint(each.reads)]
-
-    # Savepoints. ROLLBACK TO keeps the observations of a serializable transaction: the application may act on them.
-
-    def savepoint(self, name: str) -> None:
-        """Set a savepoint."""
-        self.marks.append(Mark(fold(name), len(self.writes), len(self.observations)))
-
-    def _find(self, name: str) -> int:
-        for index in range(len(self.marks) - 1, -1, -1):
-            if self.marks[index].name == fold(name):
-                return index
-        raise InvalidStatementError(f"no such savepoint: {name}")
-
-    def has_mark(self, name: str) -> bool:
-        """Return whether there is a savepoint of this name."""
-        return any(mark.name == fold(name) for mark in self.marks)
-
-    def release(self, name: str) -> None:
-        """Remove a savepoint and those after it."""
-        del self.marks[self._find(name) :]
-
-    def rollback_to(self, name: str) -> None:
-        """Undo the writes after a savepoint, which stays."""
-        index = self._find(name)
-        mark = self.marks[index]
-        # The application knows that these writes succeeded, which the commit cannot show any more.
-        for write in self.writes[mark.writes :]:
-            self._undone_tables |= write.access.tables
-            if write.is_certain and write.result is not None:
-                self.observe(write.result)
-        self._widen_writes(self.marks[index])
-        kept = self.writes[: mark.writes]
-        self.writes, self._written, self.own = [], set(), OwnRows()
-        self.changes_schema, self.schema, self.copy = False, None, None
-        for write in kept:
-            self.add(write)
-        del self.marks[index + 1 :]
-        if self.isolation is Isolation.READ_COMMITTED:
-            del self.observations[mark.observations :]
-
-
-def _add_times(times: dict[Region, int], observations: Iterable[Observation]) -> None:
-    for observation in observations:
-        own, time = observation.times, observation.time
-        for name in (EVERYTHING, *observation.reads):
-            seen = time if own is None else own[name]
-            times[name] = min(seen, times.get(name, seen))
+    def own_schema(self) -> Flow[Schema]:
+        """Return the schema after the DDL of the transaction."""
+        if self.schema is None and self.copy is not None:
+            self.schema = self.copy.schema()
+        if self.schema is None:
+            self.schema = yield from schema_after(self._session, self.history.items)
+        return self.schema

@@ -8,18 +8,17 @@ from functools import partial
 from itertools import pairwise
 
 from pyrqlite._engine.batch import Batch, make_batch
-from pyrqlite._engine.dry_run import run_after_writes
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken, give_keys
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
 from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.commit import check_consistent
 from pyrqlite._engine.transaction.control import rollback
-from pyrqlite._engine.transaction.local_copy import LocalCopy, access_in_copy
+from pyrqlite._engine.transaction.local_copy import access_in_copy
 from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
-from pyrqlite._engine.transaction.transaction import Log, ObservedRows, Write
+from pyrqlite._engine.transaction.steps import ObservedRows, Write
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._plan.access import access_of_many
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.returning import makes_key, makes_rowid, pack_returning
@@ -35,7 +34,7 @@ from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
 
 def write_in(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     statement: Statement,
     rows: Rows,
     options: CallOptions,
@@ -54,23 +53,25 @@ def write_in(
     if not rows:
         return Outcome(rowcount=0)
     while True:
-        keyed = yield from _give_keys(session, log, statement, rows, schema)
+        keyed = yield from _give_keys(session, transaction, statement, rows, schema)
         try:
-            outcome = yield from _attempt(session, log, statement.text, keyed, options, schema)
+            outcome = yield from _attempt(
+                session, transaction, statement.text, keyed, options, schema
+            )
             break
         except KeyTakenError:
             session.database.row_keys.clear()
         except IntegrityError:
-            yield from check_consistent(session, log)
+            yield from transaction.check_consistent()
             raise
     if 0 <= outcome.rowcount < len(rows):
-        yield from check_consistent(session, log)
+        yield from transaction.check_consistent()
     return outcome
 
 
 def _attempt(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     original: str,
     keyed: KeyedRows,
     options: CallOptions,
@@ -80,7 +81,7 @@ def _attempt(
     statement = keyed.statement
     prepared = yield from prepare(session, statement, keyed.rows, options, schema, constant=True)
     if prepared.is_single and not (session.is_pipelined or session.has_conflicted):
-        outcome = _run_in_copy(session, log, prepared)
+        outcome = _run_in_copy(session, transaction, prepared)
         if outcome is not None:
             return outcome
     find_access = partial(access_of_many, prepared.completed, prepared.given)
@@ -100,26 +101,30 @@ def _attempt(
     if (
         write.is_observed
         and write.has_known_tables
-        and not (session.has_conflicted or log.changes_schema)
+        and not (session.has_conflicted or transaction.history.changes_schema)
     ):
         if prepared.is_single:
-            outcome = yield from _predict_write(session, log, write, prepared, bool(keyed.keys))
+            outcome = yield from _predict_write(
+                session, transaction, write, prepared, bool(keyed.keys)
+            )
         else:
             outcome = yield from _predict_bulk_insert(
-                session, log, write, prepared, options, keyed.keys
+                session, transaction, write, prepared, options, keyed.keys
             )
         if outcome is not None:
             return outcome
-    return (yield from _run_write(session, log, write, prepared, options, keyed))
+    return (yield from _run_write(session, transaction, write, prepared, options, keyed))
 
 
-def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | None:
+def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared) -> Outcome | None:
     """Add DDL, or a write after it, with its result in the local copy; None if that does not know it."""
     statement, schema = prepared.statement, prepared.schema
     changes_schema = statement.kind is StatementKind.DEFINITION
-    if changes_schema and not log.changes_schema and schema is not None:
-        log.copy = LocalCopy.of(schema, session.database.capabilities.encoding)
-    result = log.copy.run(statement, prepared.values) if log.copy is not None else None
+    if changes_schema and not transaction.history.changes_schema and schema is not None:
+        transaction.start_copy(schema)
+    result = (
+        transaction.copy.run(statement, prepared.values) if transaction.copy is not None else None
+    )
     if result is None:
         return None
     batch = Batch(
@@ -128,7 +133,7 @@ def _run_in_copy(session: Session, log: Log, prepared: Prepared) -> Outcome | No
         makes_rowid=makes_rowid(statement, schema) and makes_key(statement, schema),
     )
     access = access_in_copy(statement)
-    log.add(
+    transaction.add(
         Write(
             prepared.original.text,
             batch.items,
@@ -165,21 +170,21 @@ def _resolution(statement: Statement) -> str:
 
 def _give_keys(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     statement: Statement,
     rows: Rows,
     schema: Schema | None,
 ) -> Flow[KeyedRows]:
     """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
     unchanged = KeyedRows(statement, rows)
-    if schema is None or session.is_pipelined or log.changes_schema:
+    if schema is None or session.is_pipelined or transaction.history.changes_schema:
         return unchanged
     insert = unkeyed_insert(statement, schema)
-    if insert is None or not log.own.unknown_keys.isdisjoint(
+    if insert is None or not transaction.history.own.unknown_keys.isdisjoint(
         {fold(insert.table.name), "sqlite_sequence", EVERYTHING}
     ):
         return unchanged
-    after = log.own.largest.get(fold(insert.table.name), 0)
+    after = transaction.history.own.largest.get(fold(insert.table.name), 0)
     return (yield from give_keys(session, insert, rows, after)) or unchanged
 
 
@@ -187,7 +192,7 @@ def _give_keys(
 
 
 def _predict_write(
-    session: Session, log: Log, write: Write, prepared: Prepared, is_reserved: bool
+    session: Session, transaction: Transaction, write: Write, prepared: Prepared, is_reserved: bool
 ) -> Flow[Outcome | None]:
     """Add a write with its predicted result; None if it cannot be predicted."""
     statement, schema = prepared.statement, prepared.schema
@@ -197,9 +202,9 @@ def _predict_write(
         statement,
         prepared.values,
         schema,
-        log.own,
+        transaction.history.own,
         is_reserved=is_reserved,
-        is_changed=log.has_changed(write.access.read_set),
+        is_changed=transaction.history.has_changed(write.access.read_set),
     )
     if prediction is None:
         return None
@@ -211,10 +216,12 @@ def _predict_write(
             return None
         count = result.values[0][0]
         time = session.database.clock.read(answer.results[0])
-        log.observe(write.observation(time, [prediction.query], _answer_of, [result]))
+        transaction.history.observe(
+            write.observation(time, [prediction.query], _answer_of, [result])
+        )
     write.items = [item(statement.without_returning, prepared.values)]  # its rows are known
     write.effect = prediction.effect
-    log.add(write)
+    transaction.add(write)
     keys = prediction.effect.keys if prediction.effect is not None else ()
     outcome = Outcome(rowcount=count, lastrowid=keys[-1] if keys else None)
     if prediction.returned is not None:
@@ -227,7 +234,7 @@ def _predict_write(
 
 def _predict_bulk_insert(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     write: Write,
     prepared: Prepared,
     options: CallOptions,
@@ -236,11 +243,13 @@ def _predict_bulk_insert(
     """Add an INSERT of many rows with reserved keys; None if the table may refuse one of them."""
     if keys is None or prepared.schema is None:
         return None
-    write.effect = predict_many(prepared.frozen, prepared.rows, prepared.schema, log.own, keys)
+    write.effect = predict_many(
+        prepared.frozen, prepared.rows, prepared.schema, transaction.history.own, keys
+    )
     if write.effect is None:
         return None
     write.items = (yield from make_batch(session, prepared, options)).items
-    log.add(write)
+    transaction.add(write)
     outcome = Outcome(rowcount=len(keys))
     session.state.note(outcome)
     return outcome
@@ -255,7 +264,7 @@ def _answer_of(results: Sequence[Result]) -> ObservedRows:
 
 def _run_write(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     write: Write,
     prepared: Prepared,
     options: CallOptions,
@@ -276,7 +285,7 @@ def _run_write(
         return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
     try:
-        outcome = yield from _run(session, log, write, read_result, keyed)
+        outcome = yield from _run(session, transaction, write, read_result, keyed)
     except IntegrityError:
         if _resolution(statement) == "ROLLBACK":
             rollback(session)
@@ -286,13 +295,13 @@ def _run_write(
     if keyed.keys is not None:
         keys = keyed.keys
     write.effect = effect_of(statement, schema, keys)
-    log.add(write)
+    transaction.add(write)
     return outcome
 
 
 def _run(
     session: Session,
-    log: Log,
+    transaction: Transaction,
     write: Write,
     read_results: Callable[[Sequence[Result]], Outcome],
     keyed: KeyedRows,
@@ -306,9 +315,9 @@ def _run(
         if makes_rowid(keyed.statement, session.database.schema_cache.schema):
             session.state.last_insert_rowid = None
         return Outcome()
-    after, count = log.items, len(write.items)
+    after, count = transaction.history.items, len(write.items)
     asked = SCHEMA_QUERIES if write.changes_schema else ()
-    found = yield from run_after_writes(session, log, [*write.items, *asked])
+    found = yield from transaction.run_after_writes([*write.items, *asked])
     own, others = found.results[:count], found.results[count:]
     read = partial(_rows_of, read_results)
     observation = write.observation(found.time, write.items, read, own, after)
@@ -317,12 +326,12 @@ def _run(
     except DatabaseError as error:
         check_key_taken(keyed, error)
         observation.items = write.items[: len(own)]  # a dry run ends with the statement that fails
-        log.observe_error(observation, error)
+        transaction.history.add_error(observation, error)
         raise
     if not write.is_certain:
-        log.observe(observation)
+        transaction.history.observe(observation)
     session.state.note(outcome)
-    previous = log.schema or session.database.schema_cache.schema
+    previous = transaction.schema or session.database.schema_cache.schema
     write.schema_after = schema_from_results(others, previous) if others else None
     write.result = observation
     return outcome

@@ -8,7 +8,8 @@ import pytest
 
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.control import begin, commit_open
+from pyrqlite._engine.transaction.control import commit_open
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.versions import END_HOLD, TAKE_LOCK
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
@@ -44,7 +45,7 @@ NOBODY_FIRST = results(WROTE, {"columns": ["ticket"], "types": [""], "values": [
 def made() -> Session:
     """A session with an open transaction."""
     found = session(SCHEMA)
-    begin(found)
+    Transaction.begin(found)
     return found
 
 
@@ -87,7 +88,7 @@ class TestDryRun:
 
     def test_may_be_repeated(self) -> None:
         made = session(SCHEMA, host="a,b")
-        begin(made)
+        Transaction.begin(made)
         nodes = do(made, UPDATE, AnswerLost("reset"), TRIED)
         assert nodes.hosts == ["a", "b"]
 
@@ -104,14 +105,14 @@ class TestDryRun:
         error = failure(made, UPDATE, applied({"error": "UNIQUE constraint failed: t.a"}))
         assert isinstance(error, IntegrityError)
         assert made.transaction is not None
-        assert made.transaction.writes == []
+        assert made.transaction.history.writes == []
 
     def test_statement_that_cannot_be_prepared_is_not_logged(self, made: Session) -> None:
         gone = applied({"error": "no such table: t"})
         error = failure(made, UPDATE, gone)
         assert "no such table" in str(error)
         assert made.transaction is not None
-        assert made.transaction.writes == []
+        assert made.transaction.history.writes == []
 
     def test_earlier_writes_that_fail_now_are_a_conflict(self, made: Session) -> None:
         do(made, UPDATE, TRIED)
@@ -217,19 +218,19 @@ class TestOthersWhoWait:
         found = session(
             LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
         )
-        begin(found)
+        Transaction.begin(found)
         do(found, UPDATE, TRIED)
         return found
 
     def test_in_another_process(self, made: Session) -> None:
         Nodes(results(WROTE, WAITING, WROTE)).play(commit_open(made))
-        begin(made)
+        Transaction.begin(made)
         nodes = do(made, UPDATE, NOBODY_FIRST, TRIED)
         assert "INSERT INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: Session) -> None:
         made.transaction, made.contended_names = None, frozenset({"t:1"})
-        begin(made)
+        Transaction.begin(made)
         select = "SELECT a FROM t WHERE id = 2 FOR UPDATE"
         rows = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(VERSIONS))
         nodes = do(made, select, NOBODY_FIRST, rows)

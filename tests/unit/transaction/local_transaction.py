@@ -1,4 +1,4 @@
-"""A transaction by the rules of the log on a local database: what the engine does, without requests."""
+"""A transaction by the rules of the history on a local database: what the engine does, without requests."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from dataclasses import replace
 from functools import partial
 
 from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.prediction import Prediction, effect_of, predict
-from pyrqlite._engine.transaction.transaction import Log, Observation, Write
+from pyrqlite._engine.transaction.steps import Observation, Write
 from pyrqlite._plan.access import Access, access_of
 from pyrqlite._plan.row_keys import reservation, unkeyed_insert
 from pyrqlite._protocol.messages import item
@@ -30,14 +31,14 @@ class LocalTransaction:
 
     def __init__(self, database: Database) -> None:
         self.database = database
-        self.log = Log(Isolation.SERIALIZABLE)
+        self.history = History(Isolation.SERIALIZABLE)
         self.seen: list[tuple[Sql, Shown]] = []
         self.predicted = 0
 
     @contextmanager
     def _after_writes(self) -> Iterator[None]:
         with self.database.rolled_back():
-            for each in self.log.items:
+            for each in self.history.items:
                 try:
                     self.database.ask(each)
                 except sqlite3.Error as error:
@@ -48,7 +49,7 @@ class LocalTransaction:
         [(time, _)] = self.database.ask(versions.CLOCK)
         find_access = partial(access_of, parse(sql.text), sql.values)
         is_error = shown.error is not None
-        self.log.observe(
+        self.history.observe(
             Observation(
                 sql.text,
                 find_access,
@@ -73,14 +74,14 @@ class LocalTransaction:
         with self._after_writes():
             shown, keys = look()
             rows = [] if shown.error is not None else self.database.ask([*sql[:1], *sql.values])
-        if not self.log.has_changed(names.read_set):
+        if not self.history.has_changed(names.read_set):
             plain, plain_keys = look()
-            if names.keys is None or not self.log.has_changed(names.with_keys(plain_keys)):
+            if names.keys is None or not self.history.has_changed(names.with_keys(plain_keys)):
                 assert plain == shown, (sql, self.seen)
                 keys = plain_keys
         if shown.error is None:
             self._observe(sql, names, keys, shown)
-            self.log.own.note_rows(parse(sql.text), sql.values, self.database.schema, rows)
+            self.history.own.note_rows(parse(sql.text), sql.values, self.database.schema, rows)
             self.seen.append((sql, shown))
 
     def write(self, sql: Sql) -> None:
@@ -93,8 +94,8 @@ class LocalTransaction:
         write = Write(sql.text, [item(*sql)], find_access, names, True)
         prediction = None
         if write.has_known_tables:
-            is_changed = self.log.has_changed(names.read_set)
-            own, is_reserved = self.log.own, keys is not None
+            is_changed = self.history.has_changed(names.read_set)
+            own, is_reserved = self.history.own, keys is not None
             prediction = predict(
                 statement, values, schema, own, is_reserved=is_reserved, is_changed=is_changed
             )
@@ -118,7 +119,7 @@ class LocalTransaction:
             self._observe(sql, names, (), shown)
         self.seen.append((sql, shown))
         if shown.error is None:
-            self.log.add(replace(write, effect=effect))
+            self.history.add_write(replace(write, effect=effect))
 
     def _with_keys(
         self, statement: Statement, values: tuple[Value, ...]
@@ -128,9 +129,9 @@ class LocalTransaction:
         if insert is None or insert.has_keys([values]):
             return statement, values, None
         name, count = fold(insert.table.name), len(insert.numbers)
-        if not self.log.own.unknown_keys.isdisjoint({name, "sqlite_sequence"}):
+        if not self.history.own.unknown_keys.isdisjoint({name, "sqlite_sequence"}):
             return statement, values, None
-        *writes, last = reservation(insert.table, count, self.log.own.largest.get(name, 0))
+        *writes, last = reservation(insert.table, count, self.history.own.largest.get(name, 0))
         for each in writes:
             self.database.ask(each)
         is_reserved = self.database.ask("SELECT changes()") == [(1,)]
@@ -153,13 +154,13 @@ class LocalTransaction:
 
     def savepoint(self) -> None:
         """Set a savepoint."""
-        self.log.savepoint("s")
+        self.history.savepoint("s")
         self.seen.append((Sql("SAVEPOINT s"), Shown()))
 
     def rollback_to(self) -> None:
         """Go back to the last savepoint, if there is one."""
-        if self.log.has_mark("s"):
-            self.log.rollback_to("s")
+        if self.history.has_savepoint("s"):
+            self.history.rollback_to("s")
             self.seen.append((Sql("ROLLBACK TO s"), Shown()))
 
     def commit(self) -> bool:
@@ -167,9 +168,11 @@ class LocalTransaction:
         connection = self.database.connection
         connection.execute("BEGIN")
         try:
-            for each in self.log.items:
+            for each in self.history.items:
                 self.database.ask(each)
-            self.database.ask(versions.check_and_note(self.log.written, self.log.observed(), 0))
+            self.database.ask(
+                versions.check_and_note(self.history.write_set, self.history.observed(), 0)
+            )
             connection.execute("COMMIT")
         except sqlite3.Error:
             connection.execute("ROLLBACK")

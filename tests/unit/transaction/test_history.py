@@ -1,4 +1,4 @@
-"""The log of a transaction: what it has seen and written, and that this is enough for a commit."""
+"""The history of a transaction: what it has seen and written, and that this is enough for a commit."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._engine.transaction import transaction as log_module
+from pyrqlite._engine.transaction import history as history_module
 from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.transaction import Log, Observation, Write
+from pyrqlite._engine.transaction.steps import Digest, Observation, Write
 from pyrqlite._plan.access import Access, access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
@@ -44,24 +45,24 @@ def result(*rows: list[Any], error: str | None = None) -> Result:
     return Result(["x"], [""], list(rows), None, 0, error)
 
 
-def opened(*entries: Observation | Write) -> Log:
-    log = Log(Isolation.SERIALIZABLE)
+def opened(*entries: Observation | Write) -> History:
+    history = History(Isolation.SERIALIZABLE)
     for entry in entries:
-        log.add(entry) if isinstance(entry, Write) else log.observe(entry)
-    return log
+        history.add_write(entry) if isinstance(entry, Write) else history.add_read(entry)
+    return history
 
 
 def test_names_are_seen_at_the_earliest_time() -> None:
-    log = opened(
+    history = opened(
         observation("SELECT * FROM t WHERE id = 1", 5),
         observation("SELECT * FROM t WHERE id = 2", 3),
     )
-    assert log.observed() == {"t!": 3, "t:1": 5, "t:2": 3, EVERYTHING: 3}
-    assert not log.is_consistent
+    assert history.observed() == {"t!": 3, "t:1": 5, "t:2": 3, EVERYTHING: 3}
+    assert not history.is_consistent
 
 
 def test_with_very_many_names_anything_is_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_MOST_NAMES", 2)
+    monkeypatch.setattr(history_module, "_MOST_REGIONS", 2)
     assert opened(observation("SELECT * FROM t WHERE id IN (1, 2)", 5)).observed() == {
         ANYTHING: 5,
         EVERYTHING: 5,
@@ -70,20 +71,20 @@ def test_with_very_many_names_anything_is_a_change(monkeypatch: pytest.MonkeyPat
 
 def test_affected_are_those_that_read_something_newer() -> None:
     one, other = observation("SELECT * FROM t WHERE id = 1", 5), observation("SELECT * FROM u", 5)
-    log = opened(one, other)
-    assert log.affected(["t:1"]) == [one]
-    assert log.affected(["t:2"]) == []
-    assert log.affected([EVERYTHING]) == [one, other]
+    history = opened(one, other)
+    assert history.affected(["t:1"]) == [one]
+    assert history.affected(["t:2"]) == []
+    assert history.affected([EVERYTHING]) == [one, other]
 
 
-def test_too_many_rows_are_forgotten_but_not_their_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_MOST_ROWS", 2)
-    log = opened(observation("SELECT * FROM u", 5, (1,), (2,)))
-    assert log.observations == []
-    assert log.observed() == {"u*": 5, EVERYTHING: 5}
-    assert log.affected(["t*"]) == []
+def test_of_too_many_reads_the_read_set_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history_module, "_MOST_READ_ONLY_STEPS", 0)
+    history = opened(observation("SELECT * FROM u", 5, (1,), (2,)))
+    assert history.observations == []
+    assert history.observed() == {"u*": 5, EVERYTHING: 5}
+    assert history.affected(["t*"]) == []
     with pytest.raises(SerializationError, match="too much"):
-        log.affected(["u*"])
+        history.affected(["u*"])
 
 
 def test_confirming_what_looks_the_same() -> None:
@@ -93,37 +94,37 @@ def test_confirming_what_looks_the_same() -> None:
     for other in (result([1]), result([1], [2.0]), result(error="no such table: t")):
         with pytest.raises(SerializationError, match="SELECT x FROM t"):
             seen.revalidate(8, [other])
-    seen.is_ordered = True
+    seen.told = Digest.of([(1,), (2,)], is_ordered=True)
     with pytest.raises(SerializationError):
         seen.revalidate(8, [result([2], [1])])
 
 
 def test_own_writes_change_what_is_read() -> None:
-    log = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
-    assert [log.has_changed(access_of(parse(sql), (), SCHEMA).read_set) for sql in (
+    history = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
+    assert [history.has_changed(access_of(parse(sql), (), SCHEMA).read_set) for sql in (
         "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
     )] == [True, True, False, False]  # fmt: skip
-    log.add(write("CREATE TABLE v(a)"))
-    assert log.has_changed(frozenset({Region("u*")}))
+    history.add_write(write("CREATE TABLE v(a)"))
+    assert history.has_changed(frozenset({Region("u*")}))
 
 
 def test_what_follows_a_write_that_was_not_seen_depends_on_what_that_has_read() -> None:
     update = write("UPDATE t SET x = (SELECT max(a) FROM u) WHERE id = 1", is_observed=False)
-    log = opened(update, observation("SELECT * FROM t WHERE id = 1", 5, after=[]))
-    assert log.observed() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, EVERYTHING: 5}
+    history = opened(update, observation("SELECT * FROM t WHERE id = 1", 5, after=[]))
+    assert history.observed() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, EVERYTHING: 5}
 
 
 def test_rolling_back_to_a_savepoint_forgets_writes_alone() -> None:
-    log = opened(write("INSERT INTO t VALUES (1, 1)"))
-    log.savepoint("Inner")
-    log.add(write("INSERT INTO u VALUES (1)"))
-    log.observe(observation("SELECT * FROM u", 5))
-    log.rollback_to("inner")
-    assert log.written == {"t*", "t:1"}
-    assert len(log.observations) == 1
-    log.release("INNER")
+    history = opened(write("INSERT INTO t VALUES (1, 1)"))
+    history.savepoint("Inner")
+    history.add_write(write("INSERT INTO u VALUES (1)"))
+    history.observe(observation("SELECT * FROM u", 5))
+    history.rollback_to("inner")
+    assert history.write_set == {"t*", "t:1"}
+    assert len(history.observations) == 1
+    history.release("INNER")
     with pytest.raises(ProgrammingError, match="no such savepoint"):
-        log.rollback_to("inner")
+        history.rollback_to("inner")
 
 
 @pytest.mark.parametrize(
@@ -135,13 +136,13 @@ def test_rolling_back_to_a_savepoint_forgets_writes_alone() -> None:
     ],
 )
 def test_failures_at_the_commit(is_observed: bool, text: str, kind: type[Exception]) -> None:
-    log = opened(
+    history = opened(
         write("INSERT INTO u VALUES (1)"),
         write("INSERT INTO t VALUES (1, 1)", is_observed=is_observed),
     )
-    failure = log.failure_in([result(), result(error=text)])
+    failure = history.failure_in([result(), result(error=text)])
     assert type(failure) is kind
-    assert log.failure_in([result(), result()]) is None
+    assert history.failure_in([result(), result()]) is None
 
 
 # Against SQLite
@@ -196,15 +197,15 @@ def test_committed_transactions_are_serial(seed: int) -> None:
     check_random(seed)
 
 
-def _changes_nothing(log: Log, reads: frozenset[str]) -> bool:
+def _changes_nothing(history: History, reads: frozenset[str]) -> bool:
     return False
 
 
 SABOTAGES: dict[str, tuple[object, str, object]] = {
     "errors": (Access, "wide", frozenset()),
-    "the results of writes": (Log, "observe", lambda log, seen: None),
-    "the own writes": (Log, "has_changed", _changes_nothing),
-    "the first of several times": (log_module, "_add_times", lambda times, found: times.update(
+    "the results of writes": (History, "observe", lambda history, seen: None),
+    "the own writes": (History, "has_changed", _changes_nothing),
+    "the first of several times": (history_module, "_add_times", lambda times, found: times.update(
         (name, each.time) for each in found for name in each.reads)),
 }  # fmt: skip
 

@@ -1,0 +1,307 @@
+"""The history of a transaction: its steps in order, and the read set and write set that follow from them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from time import monotonic
+from typing import NamedTuple
+
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.prediction import OwnRows
+from pyrqlite._engine.transaction.steps import (
+    NODE_ERRORS,
+    Digest,
+    Observation,
+    ObservedRows,
+    SavepointStep,
+    Step,
+    Write,
+)
+from pyrqlite._plan.access import ONLY_SCHEMA
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema
+from pyrqlite.errors import (
+    DatabaseError,
+    InvalidStatementError,
+    ProgrammingError,
+    SerializationError,
+)
+
+# A connection that only reads may never commit. After so many statements only their read set is kept.
+_MOST_READ_ONLY_STEPS = 20_000
+# With more regions a commit would take longer than an occasional false conflict.
+_MOST_REGIONS = 5_000
+
+
+class Savepoint(NamedTuple):
+    """A savepoint, with the lengths that the lists of the history had when it was set."""
+
+    name: str  # folded
+    steps: int
+    writes: int
+    observations: int
+
+
+class History:
+    """What a transaction has done. It sends nothing, and only its own methods change it.
+
+    The transaction is serializable if its `steps`, run in order at the moment of the commit, give what the program
+    was told. The other fields let the commit show that without running them.
+    """
+
+    def __init__(self, isolation: Isolation) -> None:
+        self.isolation = isolation
+        # The statements of the program, also those that failed or were undone. At READ COMMITTED, plain reads and
+        # undone statements promise nothing, and are left out.
+        self.steps: list[Step] = []
+        # What the commit applies: the writes among the steps that were not undone.
+        self.writes: list[Write] = []
+        # What the commit validates: reads, errors, and what the results of writes rest on.
+        self.observations: list[Observation] = []
+        # The savepoints that are set, the innermost last.
+        self.savepoints: list[Savepoint] = []
+        # One of `writes` is DDL.
+        self.changes_schema = False
+        # A node that may lack a write has answered a read.
+        self.has_read_follower = False
+        # The rows that are known to exist or not, for predictions.
+        self.own = OwnRows()
+        self._write_set: set[Region] = set()
+        # The tables that writes have used, also undone ones.
+        self._tables_of_writes: set[str] = set()
+        # The schemas that statements were planned with, and the time of the oldest.
+        self._schemas: set[Schema] = set()
+        self._schema_time: int | None = None
+        # When the first observation was made, by `monotonic`.
+        self._began: float | None = None
+        # The read set of the steps that are not kept any more, with the earliest time of each region.
+        self._compacted: dict[Region, int] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to apply, to validate or to roll back to."""
+        return not (self.writes or self.observations or self.savepoints or self._compacted)
+
+    # Steps
+
+    def add_read(self, observation: Observation) -> None:
+        """Append a read."""
+        self.steps.append(observation)
+        self.observe(observation)
+        self._compact()
+
+    def add_error(self, observation: Observation, error: DatabaseError) -> None:
+        """Append a failed statement: the program may act on its error. The cause is the schema, or any row."""
+        if error.sqlite_errorname in NODE_ERRORS:
+            return
+        # If the local SQLite understands the statement, a trigger may have raised an error of this class.
+        if isinstance(error, ProgrammingError) and EVERYTHING in observation.access.tables:
+            observation.find_access, observation.access = lambda _: ONLY_SCHEMA, ONLY_SCHEMA
+        else:
+            observation.is_wide = True
+        self.add_read(observation)
+
+    def add_write(self, write: Write) -> None:
+        """Append a successful write."""
+        self.steps.append(write)
+        self._tables_of_writes |= write.access.tables
+        self._index_write(write)
+
+    def note_told(self, rows: ObservedRows) -> None:
+        """Note what the program is told of the last write."""
+        self.writes[-1].told = Digest.of(rows, is_ordered=True)
+
+    def _compact(self) -> None:
+        """Replace very many reads by their read set. A change in that is then a conflict, without a comparison."""
+        if len(self.steps) <= _MOST_READ_ONLY_STEPS or self.writes or self._tables_of_writes:
+            return
+        self._compacted = self._read_set()
+        names = [savepoint.name for savepoint in self.savepoints]
+        self.steps, self.observations, self.savepoints = [], [], []
+        self.own, self._schemas = OwnRows(), set()
+        for name in names:
+            self.savepoint(name)
+
+    # The write set
+
+    def _index_write(self, write: Write) -> None:
+        access = write.access
+        self.writes.append(write)
+        self.changes_schema |= write.changes_schema
+        self._write_set |= access.write_set
+        if access.inserted is not None:
+            self._write_set.add(Region.unspecified_rows(access.inserted))
+        if SCHEMA not in access.write_set:  # a PRAGMA changes no rows, and DDL ends predictions
+            self.own.add(access.written, write.effect)
+
+    @property
+    def items(self) -> list[Item]:
+        """The statements of all writes."""
+        return [item for write in self.writes for item in write.items]
+
+    @property
+    def write_set(self) -> frozenset[Region]:
+        """The regions that the writes change."""
+        return frozenset(self._write_set)
+
+    def has_changed(self, regions: frozenset[Region]) -> bool:
+        """Return whether the writes may change anything in these regions."""
+        if ANYTHING in regions or EVERYTHING in self._write_set:
+            return bool(self.writes)
+        return not regions.isdisjoint(self._write_set)
+
+    def failure_in(self, results: Sequence[Result]) -> Exception | None:
+        """Return the error of the first write that has failed, by the results of `items`; None if none has."""
+        writes = (write for write in self.writes for _ in write.items)
+        for write, result in zip(writes, results, strict=False):
+            if result.error is not None:
+                return write.failure(result.error)
+        return None
+
+    def change_in(self, results: Sequence[Result]) -> SerializationError | None:
+        """Return the error for the first write with another result than in its dry run; None if there is none."""
+        place = 0
+        for write in self.writes:
+            own = results[place : place + len(write.items)]
+            place += len(write.items)
+            if write.result is not None:
+                try:
+                    write.result.check(own)
+                except SerializationError as error:
+                    return error
+        return None
+
+    # The read set
+
+    def observe(self, observation: Observation) -> None:
+        """Have the commit validate a result."""
+        if observation.after is not None:
+            read_sets = (write.access.read_set for write in self.writes)
+            observation.read_before = frozenset[Region]().union(*read_sets)
+            observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
+        elif self.writes:
+            observation.skipped = self._write_set  # a copy for each read would take too long
+        self._began = self._began or monotonic()
+        self.observations.append(observation)
+
+    def note_follower_read(self) -> None:
+        """Note that another node than the leader may have answered a read."""
+        self.has_read_follower = True
+
+    @property
+    def age(self) -> float:
+        """The seconds since the first observation."""
+        return 0.0 if self._began is None else monotonic() - self._began
+
+    @property
+    def is_consistent(self) -> bool:
+        """Whether all observations were made at one time, so that there is no read skew."""
+        times = {each.time for each in self.observations} | {*self._compacted.values()}
+        return len(times) <= 1
+
+    def observed(self) -> dict[Region, int]:
+        """Return the read set and the schema, each region with the earliest time at which it was read."""
+        times = self._read_set()
+        if self._schema_time is not None:
+            times[SCHEMA] = self._schema_time
+        return times
+
+    def _read_set(self) -> dict[Region, int]:
+        times = {**self._compacted}
+        _add_times(times, self.observations)
+        if len(times) > _MOST_REGIONS:
+            return dict.fromkeys((ANYTHING, EVERYTHING), min(times.values()))
+        return times
+
+    def affected(self, newer: Iterable[str]) -> list[Observation]:
+        """Return the observations that depend on these regions. Raises SerializationError if one was not kept."""
+        regions = set(newer)
+        depends_on_all = not regions.isdisjoint((EVERYTHING, ANYTHING))
+        if self._compacted and (depends_on_all or not regions.isdisjoint(self._compacted)):
+            raise SerializationError(
+                "other clients have changed tables that this transaction has read, and it has read too much to "
+                "compare: run the transaction again"
+            )
+        if depends_on_all:
+            return self.observations
+        return [each for each in self.observations if not regions.isdisjoint(each.reads)]
+
+    # The schema
+
+    def note_schema(self, schema: Schema, time: int) -> None:
+        """Note that a statement was planned with this schema, which was loaded at this time."""
+        self._schemas.add(schema)
+        self._schema_time = time if self._schema_time is None else min(time, self._schema_time)
+
+    def means_same_in(self, schema: Schema, time: int) -> bool:
+        """Return whether all statements mean the same by another schema, of this time.
+
+        Reads are repeated, so they may use changed tables. Writes may not: what they return and the defaults that
+        the driver has filled in are those of the old table.
+        """
+        self._schema_time = time
+        statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
+        return (
+            not self._compacted
+            and all(each.find_access(schema) == each.access for each in statements)
+            and all(schema.defines_as(old, self._tables_of_writes) for old in self._schemas)
+        )
+
+    # Savepoints
+
+    def savepoint(self, name: str) -> None:
+        """Set a savepoint."""
+        self.steps.append(SavepointStep("SAVEPOINT", name))
+        lengths = len(self.steps), len(self.writes), len(self.observations)
+        self.savepoints.append(Savepoint(fold(name), *lengths))
+
+    def has_savepoint(self, name: str) -> bool:
+        """Return whether there is a savepoint of this name."""
+        return any(savepoint.name == fold(name) for savepoint in self.savepoints)
+
+    def release(self, name: str) -> None:
+        """Remove a savepoint and those after it."""
+        del self.savepoints[self._depth_of(name) :]
+        self.steps.append(SavepointStep("RELEASE", name))
+        self._compact()
+
+    def rollback_to(self, name: str) -> None:
+        """Undo the writes after a savepoint, which stays."""
+        del self.savepoints[self._depth_of(name) + 1 :]
+        savepoint = self.savepoints[-1]
+        if self.isolation is Isolation.SERIALIZABLE:
+            self._observe_undone_writes(savepoint)
+            self.steps.append(SavepointStep("ROLLBACK TO", name))
+        else:
+            del self.steps[savepoint.steps :], self.observations[savepoint.observations :]
+        kept = self.writes[: savepoint.writes]
+        self.writes, self._write_set, self.own, self.changes_schema = [], set(), OwnRows(), False
+        for write in kept:
+            self._index_write(write)
+
+    def _observe_undone_writes(self, savepoint: Savepoint) -> None:
+        """Prevent write skew by way of an undone write: the program has learned, say, that a key was free.
+
+        The commit does not run that write, and so would not fail if any row of its tables is now in the way.
+        """
+        for write in self.writes[savepoint.writes :]:
+            if write.is_certain and write.result is not None:
+                self.observe(write.result)
+        for observation in self.observations[savepoint.observations :]:
+            observation.is_wide |= bool(observation.access.write_set)
+
+    def _depth_of(self, name: str) -> int:
+        for depth in reversed(range(len(self.savepoints))):
+            if self.savepoints[depth].name == fold(name):
+                return depth
+        raise InvalidStatementError(f"no such savepoint: {name}")
+
+
+def _add_times(times: dict[Region, int], observations: Iterable[Observation]) -> None:
+    for observation in observations:
+        own, time = observation.times, observation.time
+        for region in (EVERYTHING, *observation.reads):
+            seen = time if own is None else own[region]
+            times[region] = min(seen, times.get(region, seen))

@@ -1,0 +1,206 @@
+"""The steps of a transaction. Each has what was sent, as `items`, and a digest of what the program was `told`."""
+
+from __future__ import annotations
+
+import marshal
+from collections.abc import Callable, Mapping, Sequence, Set
+from dataclasses import InitVar, dataclass, field
+from hashlib import sha256
+from itertools import repeat
+from typing import Any, Literal, NamedTuple
+
+from pyrqlite._engine.transaction.prediction import Effect
+from pyrqlite._plan.access import Access, FindAccess
+from pyrqlite._plan.regions import EVERYTHING, Region
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite.errors import DatabaseError, SerializationError
+
+# These errors say that the node is in trouble, not that another client has changed something.
+NODE_ERRORS = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_INTERRUPT", "SQLITE_BUSY", "SQLITE_CORRUPT")
+# Like repr, marshal tells 1 from 1.0, but it is much faster. Later formats depend on the identity of objects.
+_MARSHAL_FORMAT = 2
+
+# The rows of a result; or its counts, or its error, in the form of rows.
+ObservedRows = Sequence[tuple[Any, ...]]
+
+
+class Digest(NamedTuple):
+    """A checksum that stands for a result of any size."""
+
+    value: bytes
+    # The same rows in another order are another result.
+    is_ordered: bool
+    # The rows list the schema. Those about the driver's tables do not count: it creates them at any time.
+    lists_schema: bool
+
+    @classmethod
+    def of(cls, rows: ObservedRows, is_ordered: bool = False, lists_schema: bool = False) -> Digest:
+        """Return the digest of these rows."""
+        encoded = list(map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT)))
+        if lists_schema:
+            encoded = [row for row in encoded if INTERNAL_PREFIX.encode() not in row]
+        if not is_ordered:
+            encoded.sort()
+        return cls(sha256(b"".join(encoded)).digest(), is_ordered, lists_schema)
+
+    def matches(self, rows: ObservedRows) -> bool:
+        """Return whether these rows are the same result."""
+        return self == self.of(rows, self.is_ordered, self.lists_schema)
+
+
+@dataclass(slots=True)
+class Observation:
+    """A result that must still hold at the commit: what it depends on, and how to get it again."""
+
+    # The program's SQL, for error messages.
+    statement: str
+    # Returns `access` by another schema.
+    find_access: FindAccess
+    access: Access
+    # The rows that the query `access.keys` has returned.
+    keys: Sequence[Any]
+    # When the result was true, by the clock of the version table.
+    time: int
+    # The result. Only its digest is kept, as `told`.
+    rows: InitVar[ObservedRows]
+    # The statements that repeat it, and the function that finds the rows in their results.
+    items: Sequence[Item]
+    read: Callable[[Sequence[Result]], ObservedRows]
+    # The writes that come before `items` in a dry run; None if a plain read repeats it.
+    after: Sequence[Item] | None = None
+    is_ordered: InitVar[bool] = False
+    # It may depend on any row of its tables, as errors do.
+    is_wide: bool = False
+    # The query returns something else each time.
+    is_random: bool = False
+    # What the writes of `after` have read: the result may show it in what they have written.
+    read_before: frozenset[Region] = frozenset()
+    # If a local file was read, the version of each region in it.
+    times: Mapping[str, int] | None = None
+    # The write set of the transaction, if the statement ran without its writes.
+    skipped: Set[Region] = frozenset()
+    told: Digest = field(init=False)
+
+    def __post_init__(self, rows: ObservedRows, is_ordered: bool) -> None:
+        self.told = Digest.of(rows, is_ordered, "sqlite_master" in self.access.tables)
+
+    @property
+    def reads(self) -> frozenset[Region]:
+        """The regions that the result depends on."""
+        if self.is_wide:
+            return self.access.wide | self.read_before
+        if self.access.keys is not None:
+            return self.access.with_keys(self.keys) | self.read_before
+        return self.access.read_set | self.read_before
+
+    def revalidate(self, time: int, results: Sequence[Result]) -> None:
+        """Accept the results of `items` at a later time. Raises SerializationError if they differ."""
+        self.check(results)
+        self.time, self.times = time, None
+        if self.access.keys is not None and not self.is_wide:
+            before, self.keys = self.reads, results[0].check().values
+            if not self.skipped.isdisjoint(self.reads - before):
+                raise self._conflict()  # now it meets a row that the transaction has changed
+
+    def check(self, results: Sequence[Result]) -> None:
+        """Raise SerializationError if the results of `items` differ."""
+        if len(results) < len(self.items) or not self._is_same(results):
+            raise self._conflict()
+
+    def _conflict(self) -> SerializationError:
+        return SerializationError(
+            "another client has changed what this transaction has read: run the transaction again. "
+            f"The statement: {self.statement}",
+            self.statement,
+            self.reads,
+        )
+
+    def _is_same(self, results: Sequence[Result]) -> bool:
+        try:
+            return self.told.matches(self.read(results))
+        except DatabaseError:
+            return False
+
+
+@dataclass(slots=True)
+class Write:
+    """A write, for one row or many, that the commit applies."""
+
+    # The program's SQL, for error messages.
+    statement: str
+    # The statements to send, with constants for clocks and with reserved keys.
+    items: Sequence[Item]
+    # Returns `access` by another schema.
+    find_access: FindAccess
+    access: Access
+    # The program knows its result. In a pipeline it does not.
+    is_observed: bool
+    changes_schema: bool = False
+    # The keys that it adds and deletes, if they are known.
+    effect: Effect | None = None
+    # The column, as table.column, that the driver has given values to.
+    own_key: str = ""
+    # The result of its dry run, if it had one.
+    result: Observation | None = None
+    # Every successful run has the same result, so the commit need not validate that.
+    is_certain: bool = False
+    # The schema after DDL, if it is known.
+    schema_after: Schema | None = None
+    # Of the row (rowcount, lastrowid), then the rows of RETURNING; None in a pipeline.
+    told: Digest | None = None
+
+    @property
+    def has_known_tables(self) -> bool:
+        """Whether the tables that it writes are known."""
+        return EVERYTHING not in self.access.written
+
+    def observation(
+        self,
+        time: int,
+        items: Sequence[Item],
+        read: Callable[[Sequence[Result]], ObservedRows],
+        results: Sequence[Result],
+        after: Sequence[Item] | None = None,
+    ) -> Observation:
+        """Return the result of the write, which `read` finds in the `results` of `items`, as an observation."""
+        rows = read(results)
+        return Observation(
+            self.statement, self.find_access, self.access, (), time, rows, items, read, after
+        )
+
+    def failure(self, text: str) -> Exception:
+        """Return the error to raise if the write fails with this text, after it has succeeded in a dry run."""
+        error = statement_error(text)
+        if error.sqlite_errorname in NODE_ERRORS:
+            return error
+        if not self.is_observed:
+            error.args = (f"{error} (in a pipeline: {self.statement})",)
+            return error
+        conflict = SerializationError(
+            "another client has written something meanwhile that this write of the transaction conflicts with: "
+            f"run the transaction again. The statement: {self.statement}",
+            self.statement,
+            self.access.write_set,
+        )
+        if not self.own_key or not text.endswith(f": {self.own_key}"):
+            conflict.sqlite_errorname = error.sqlite_errorname
+        return conflict
+
+
+class SavepointStep(NamedTuple):
+    """A statement about a savepoint. It tells the program nothing, but decides which writes later steps see."""
+
+    verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
+    name: str
+
+    @property
+    def items(self) -> Sequence[Item]:
+        """The statement that repeats it."""
+        return [f"{self.verb} {quote_name(self.name)}"]
+
+
+# A read or a failed statement, a successful write, or a statement about a savepoint.
+Step = Observation | Write | SavepointStep
