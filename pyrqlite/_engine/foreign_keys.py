@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 from pyrqlite._engine.session import Session
 from pyrqlite._plan.footprint import written_by_foreign_keys
-from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
@@ -23,29 +24,38 @@ def expects_no_actions(session: Session, statement: Statement) -> bool:
     In `sqlite3` they are off by default, so migrations drop and rebuild tables without a PRAGMA.
     """
     wanted = session.state.foreign_keys
-    if statement.verb == "DROP" and statement.find("TABLE") == 1:
+    if _dropped_table(statement) is not None:
         return session.mode.like_sqlite3 if wanted is None else not wanted
     return wanted is False and statement.kind is StatementKind.WRITE
+
+
+def _dropped_table(statement: Statement) -> str | None:
+    if statement.verb == "DROP":  # no other statement is parsed for this
+        match statement.tree:
+            case tree.Drop("table", name=name):
+                return name.folded
+    return None
 
 
 def refuse_actions(
     statement: Statement, schema: Schema, is_true: Callable[[str], Flow[bool]]
 ) -> Flow[None]:
     """Raise NotSupportedError if foreign keys may change rows. `is_true` runs a query before the statement."""
-    if statement.verb == "DROP":
-        dropped = fold(statement.tokens[-1].name)
+    if (dropped := _dropped_table(statement)) is not None:
         children, parents = schema.tables.keys() - {dropped}, {dropped}
     else:
         written = written_by_foreign_keys(statement.text, schema)
         children, parents = written or set(), {*schema.tables}
         if written is None:
-            children, parents = parents, {fold(token.name) for token in statement.tokens}
+            children, parents = parents, {name.folded for name in statement.tree.walk(tree.Name)}
     for name in sorted(children & schema.tables.keys()):
         child = schema.tables[name]
-        for key in child.text.foreign_keys:
+        for key in child.foreign_keys:
             if key.parent not in parents or key.parent not in schema.tables:
                 continue
             refers = " AND ".join(f"{quote_name(column)} NOTNULL" for column in key.columns)
+            if isinstance(child.definition, tree.Unknown):
+                refers = "1"  # any row may: the columns of the key are not known
             query = f"SELECT EXISTS (SELECT 1 FROM {quote_name(name)} WHERE {refers})"
             if (yield from is_true(query)):
                 raise NotSupportedError(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from functools import partial
 
 from pyrqlite._engine.foreign_keys import refuse_actions
@@ -11,8 +10,7 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.execute import execute_in
 from pyrqlite._engine.transaction.locks import lock_timeout
-from pyrqlite._sql.dml import parse_insert
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql import tree
 from pyrqlite._sql.like import with_case_sensitive_like
 from pyrqlite._sql.pragma import (
     PragmaKind,
@@ -24,8 +22,8 @@ from pyrqlite._sql.pragma import (
     reads_own_setting,
     requested_setting,
 )
+from pyrqlite._sql.schema import Schema, Trigger
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
-from pyrqlite._sql.tokens import significant
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
@@ -91,7 +89,9 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
     ):
         raise InvalidStatementError("attempt to write a readonly database")
     if "legacy_alter_table" in settings:
-        yield from _refuse_repointing(session, statement)
+        match statement.tree:
+            case tree.AlterTable(table, "RENAME TO"):
+                yield from _refuse_repointing(session, table.name)
     if "recursive_triggers" in settings:
         yield from _refuse_recursion(session, statement)
     return statement
@@ -121,33 +121,36 @@ def _is_true(session: Session, sql: str) -> Flow[bool]:
     return bool(found.rows[0][0])
 
 
-def _refuse_repointing(session: Session, statement: Statement) -> Flow[None]:
+def _refuse_repointing(session: Session, table: tree.Name) -> Flow[None]:
     """Raise NotSupportedError for renaming a table that others refer to: the server would change them too."""
-    words = statement.tokens
-    if statement.verb != "ALTER" or len(words) < 6 or words[-3].keyword != "RENAME":
-        return
-    old = fold(words[-4].name)
     schema = yield from current_schema(session)
-    objects = [] if schema is None else json.loads(schema.answers[0])
-    for _, name, table, sql in objects:
-        if fold(table) != old and any(fold(token.name) == old for token in significant(sql or "")):
-            raise NotSupportedError(
-                f"the server has no legacy_alter_table: renaming {words[-4].name} would change {name} too. Drop "
-                f"{name} first, and create it again"
-            )
+    if schema is not None and (other := next(schema.referring_to(table.folded), None)):
+        raise NotSupportedError(
+            f"the server has no legacy_alter_table: renaming {table.text} would change {other} too. Drop "
+            f"{other} first, and create it again"
+        )
 
 
 def _refuse_recursion(session: Session, statement: Statement) -> Flow[None]:
     """Raise NotSupportedError for an INSERT that would do more if the server had recursive triggers."""
-    insert = parse_insert(statement)
-    if insert is None:
+    if statement.verb not in ("INSERT", "REPLACE"):
         return
     schema = yield from current_schema(session)
-    triggers = () if schema is None else schema.triggers_on(insert.table)
-    for trigger in triggers:
-        is_repeated = trigger.text.event == "INSERT" and insert.table in trigger.text.inserts
-        if is_repeated or (trigger.text.event == "DELETE" and insert.resolution == "REPLACE"):
-            raise NotSupportedError(
-                f"the server has no recursive triggers, so it would not run {trigger.name} for each row: use "
-                "INSERT ... ON CONFLICT DO UPDATE in place of REPLACE, or PRAGMA recursive_triggers = OFF"
-            )
+    if schema is not None and (triggers := _recursive_triggers(statement.tree, schema)):
+        raise NotSupportedError(
+            f"the server has no recursive triggers, so it would not run {triggers[0].name} for each row: use "
+            "INSERT ... ON CONFLICT DO UPDATE in place of REPLACE, or PRAGMA recursive_triggers = OFF"
+        )
+
+
+def _recursive_triggers(insert: tree.Node, schema: Schema) -> list[Trigger]:
+    """Return the triggers that fire themselves, and those for the rows that REPLACE deletes."""
+    if not isinstance(insert, tree.Insert):  # it may do anything to any table that it names
+        return [each for name in insert.walk(tree.Name) for each in schema.triggers_on(name.text)]
+    table = insert.target.name.folded
+    return [
+        trigger
+        for trigger in schema.triggers_on(table)
+        if (trigger.fires_on("INSERT") and table in trigger.inserts)
+        or (trigger.fires_on("DELETE") and insert.resolution == "REPLACE")
+    ]

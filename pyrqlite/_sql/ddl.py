@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement, at_depth_zero, closing
@@ -154,13 +155,15 @@ def query_of_create(statement: Statement) -> int | None:
 
 def no_effect_query(statement: Statement) -> str | None:
     """Return a query that is true if DDL with IF [NOT] EXISTS has nothing to do; None for other statements."""
-    words = [token.keyword for token in statement.tokens[:6]]
-    if statement.verb not in ("CREATE", "DROP") or not {"IF", "EXISTS"} <= {*words}:
+    if statement.verb not in ("CREATE", "DROP"):
         return None
-    name = statement.tokens[words.index("EXISTS") + 1 :][:2]
-    if not name or name[-1].text == ".":
-        return None
-    found = f"SELECT 1 FROM sqlite_schema WHERE name = {quote_text(name[0].name)} COLLATE NOCASE"
-    if statement.verb == "DROP":
-        return f"SELECT NOT EXISTS ({found})"
-    return f"SELECT EXISTS ({found} AND type = {quote_text(words[words.index('IF') - 1].lower())})"
+    match statement.tree:
+        case tree.Create(if_not_exists=True, kind=kind, name=tree.ObjectName(None, name)):
+            return f"SELECT EXISTS ({_objects_named(name)} AND type = {quote_text(kind)})"
+        case tree.Drop(if_exists=True, name=tree.ObjectName(None, name)):
+            return f"SELECT NOT EXISTS ({_objects_named(name)})"
+    return None
+
+
+def _objects_named(name: tree.Name) -> str:
+    return f"SELECT 1 FROM sqlite_schema WHERE name = {quote_text(name.text)} COLLATE NOCASE"

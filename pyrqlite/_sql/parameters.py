@@ -31,7 +31,7 @@ class Placeholder(NamedTuple):
 
 
 class Placeholders:
-    """The placeholders of one statement, numbered as SQLite numbers them. `written` has the start and text of each."""
+    """The placeholders of one statement, numbered as SQLite numbers them, from the start and text of each."""
 
     all: list[Placeholder]  # in the order of the text
     count: int  # how many values SQLite wants

@@ -4,10 +4,12 @@ TEMP objects. Other PRAGMAs read, or write into the database."""
 from __future__ import annotations
 
 import enum
+from itertools import pairwise
 
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.statement import Statement, StatementKind, cached
-from pyrqlite.errors import NotSupportedError
+from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
 
 class PragmaKind(enum.Enum):
@@ -72,21 +74,30 @@ _SHARED = words(
 )
 # Settings that the driver can take care of for one connection.
 _OWN = words("case_sensitive_like legacy_alter_table query_only recursive_triggers")
+_TEMPORARY = {("create", "temp"), ("create", "temporary"), ("temp", ".")}
 _SHOWN = {"on": "1", "yes": "1", "true": "1", "off": "0", "no": "0", "false": "0", "utf8": "utf-8"}
 
 
+def _pragma(statement: Statement) -> tree.Pragma | None:
+    """Return the tree of a PRAGMA; None for other statements. Raises InvalidStatementError for wrong syntax."""
+    if statement.kind is not StatementKind.PRAGMA:
+        return None
+    if isinstance(statement.tree, tree.Unknown):
+        # The server must not see it: SQLite applies a PRAGMA while it reads it.
+        raise InvalidStatementError(statement.tree.reason)
+    assert isinstance(statement.tree, tree.Pragma)
+    return statement.tree
+
+
 def pragma_name(statement: Statement) -> str:
-    """Return the PRAGMA's name in lower case; an empty text if there is none."""
-    tokens = statement.tokens[statement.main + 1 :]
-    if len(tokens) > 2 and tokens[1].text == ".":
-        tokens = tokens[2:]
-    return tokens[0].name.lower() if tokens else ""
+    """Return the PRAGMA's name in lower case; an empty text for other statements."""
+    pragma = _pragma(statement)
+    return "" if pragma is None else pragma.name.folded
 
 
 def _argument(statement: Statement) -> str | None:
-    names = [token.name.lower() for token in statement.tokens]
-    start = next((index for index, name in enumerate(names) if name in ("=", "(")), None)
-    return None if start is None else "".join(names[start + 1 : start + 2])
+    pragma = _pragma(statement)
+    return None if pragma is None or pragma.argument is None else fold(pragma.argument)
 
 
 def pragma_kind(statement: Statement) -> PragmaKind:
@@ -138,12 +149,12 @@ def answers_when_set(statement: Statement) -> bool:
 
 def shows_schema(statement: Statement) -> bool:
     """Return whether this PRAGMA shows a part of the schema, or a number that the application keeps with it."""
-    return statement.verb == "PRAGMA" and pragma_name(statement) in _SHOWING_SCHEMA
+    return pragma_name(statement) in _SHOWING_SCHEMA
 
 
 def sees_writes(statement: Statement) -> bool:
     """Return whether this is a PRAGMA whose answer depends on what the transaction has done."""
-    return statement.verb == "PRAGMA" and pragma_name(statement) in _SEEING_WRITES
+    return pragma_name(statement) in _SEEING_WRITES
 
 
 @cached
@@ -173,20 +184,17 @@ def refuse(statement: Statement) -> None:
         )
 
 
-_BEFORE_TABLE = words("EXISTS FROM INDEX INTO JOIN TABLE TRIGGER UPDATE VIEW")
-
-
 def _is_temporary(statement: Statement) -> bool:
     """Return whether the statement makes, changes or copies something of the TEMP database."""
     if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
         return False
-    tokens = statement.tokens
-    if [token.keyword for token in tokens[:2]] in (["CREATE", "TEMP"], ["CREATE", "TEMPORARY"]):
-        return True
-    return any(
-        tokens[index + 1].text == "."
-        and fold(tokens[index].name) == "temp"
-        # The second is UPDATE OR IGNORE temp.t.
-        and (tokens[index - 1].keyword in _BEFORE_TABLE or tokens[index - 2].keyword == "OR")
-        for index in range(1, len(tokens) - 1)
-    )
+    if "temp" not in statement.text.lower():  # it saves a walk through a long VALUES
+        return False
+    match statement.tree:
+        case tree.Create(is_temporary=True):
+            return True
+        case tree.Unknown():  # `temp.x` may be a column, but nothing says so
+            names = [fold(token.name) for token in statement.tokens]
+            return not _TEMPORARY.isdisjoint(pairwise(names))
+    schemas = (name.schema for name in statement.tree.walk(tree.ObjectName))
+    return any(schema is not None and schema.folded == "temp" for schema in schemas)

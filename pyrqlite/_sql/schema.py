@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, wraps
 from itertools import pairwise
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.ddl import TableText, TriggerText, read_table, read_trigger
-from pyrqlite._sql.dml import target
+from pyrqlite._sql.ddl import ForeignKey, TableText, TriggerText, read_table, read_trigger
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.grammar.statements import parse_default, parse_definition
 from pyrqlite._sql.identifiers import fold, is_name
@@ -20,6 +19,7 @@ from pyrqlite._sql.tokens import Token, significant
 
 P = ParamSpec("P")
 T = TypeVar("T")
+N = TypeVar("N", bound=tree.Node)
 
 # One JSON text each. The first has to stay the first: it makes a connection with an old schema load the new one.
 # The pragmas leave out virtual tables and views, because a broken one would fail them all.
@@ -65,6 +65,10 @@ def reachable(start: Iterable[T], neighbours: Callable[[T], Iterable[T]]) -> lis
             found.append(each)
             waiting.extend(neighbours(each))
     return found
+
+
+def _names_in(node: tree.Node) -> frozenset[str]:
+    return frozenset(name.folded for name in node.walk(tree.Name))
 
 
 @dataclass(frozen=True)
@@ -125,12 +129,11 @@ class Index:
     @cached_property
     def can_refuse_values(self) -> bool:
         """Whether an error in one of its expressions can refuse a row: a function's, or of malformed JSON."""
-        tokens = significant(self.sql)
-        opening = next((i for i, token in enumerate(tokens) if token.text == "("), len(tokens))
-        return any(
-            token.text in ("->", "->>") or (following.text == "(" and is_name(token))
-            for token, following in pairwise(tokens[opening + 1 :])
-        )
+        for node in () if self.definition is None else self.definition.walk(tree.Node):
+            match node:
+                case tree.Call() | tree.Binary(operator="->" | "->>") | tree.Unknown():
+                    return True
+        return False
 
 
 @dataclass(frozen=True, eq=False)
@@ -145,6 +148,31 @@ class Trigger:
     def definition(self) -> tree.CreateTrigger | tree.Unknown:
         """The tree of `sql`."""
         return parse_definition(self.sql, tree.CreateTrigger)
+
+    def fires_on(self, event: str) -> bool:
+        """Return whether an INSERT, UPDATE or DELETE may fire it."""
+        return isinstance(self.definition, tree.Unknown) or self.definition.event == event
+
+    @cached_property
+    def writes(self) -> frozenset[str]:
+        """The tables and views, folded, that its body may write."""
+        if isinstance(self.definition, tree.Unknown):
+            return _names_in(self.definition)
+        return frozenset(target.name.folded for target in self.definition.walk(tree.Target))
+
+    @cached_property
+    def inserts(self) -> frozenset[str]:
+        """Those of them into which it may insert."""
+        if isinstance(self.definition, tree.Unknown):
+            return self.writes
+        return frozenset(each.target.name.folded for each in self.definition.walk(tree.Insert))
+
+    @cached_property
+    def ignores(self) -> bool:
+        """Whether it may skip a row with RAISE(IGNORE)."""
+        if isinstance(self.definition, tree.Unknown):
+            return True
+        return any(each.resolution == "IGNORE" for each in self.definition.walk(tree.Raise))
 
     @cached_property
     def text(self) -> TriggerText:
@@ -222,14 +250,67 @@ class Table:
         """What its CREATE TABLE says beyond the pragmas."""
         return read_table(self.sql)
 
-    @property
+    def _of_columns(self, kind: type[N]) -> Iterator[tuple[str, N]]:
+        """Yield the constraints of this class on columns, each after the folded name of its column."""
+        for column in self.definition.walk(tree.ColumnDefinition):
+            for constraint in column.constraints:
+                if isinstance(constraint, kind):
+                    yield column.name.folded, constraint
+
+    def _may_hide(self, keyword: str) -> bool:
+        """Return whether the grammar does not know its definition, and that has this word."""
+        return isinstance(self.definition, tree.Unknown) and keyword in _names_in(self.definition)
+
+    @cached_property
     def autoincrement(self) -> bool:
         """Whether its keys are never used again."""
-        return self.text.autoincrement
+        keys = self.definition.walk(tree.PrimaryKey)
+        return any(key.is_autoincrement for key in keys) or self._may_hide("autoincrement")
+
+    @cached_property
+    def resolves_conflicts(self) -> bool:
+        """Whether a constraint may have an ON CONFLICT clause of its own."""
+        return self._may_hide("conflict") or any(
+            isinstance(each, tree.PrimaryKey | tree.Unique | tree.NotNull) and each.resolution
+            for each in self.definition.walk(tree.Constraint)
+        )
+
+    @cached_property
+    def foreign_keys(self) -> list[ForeignKey]:
+        """Its REFERENCES clauses. If the grammar does not know the definition, each has all its columns."""
+        if isinstance(self.definition, tree.Unknown):
+            return [
+                ForeignKey(tuple(self._columns), parent.folded, is_deferred=False)
+                for word, parent in pairwise(self.definition.names)
+                if word.folded == "references"
+            ]
+        on_column = {key: (column,) for column, key in self._of_columns(tree.ForeignKey)}
+        return [
+            ForeignKey(
+                on_column.get(key) or tuple(name.folded for name in key.columns),
+                key.parent.folded,
+                key.is_deferred,
+            )
+            for key in self.definition.walk(tree.ForeignKey)
+        ]
+
+    @cached_property
+    def _collations(self) -> Mapping[str, str]:
+        if self._may_hide("collate"):
+            return dict.fromkeys(self._columns, "")
+        return {name: each.name.text.upper() for name, each in self._of_columns(tree.Collation)}
 
     def collation(self, column: Column) -> str:
-        """Return the collation that comparisons of the column use, in upper case."""
-        return self.text.collations.get(fold(column.name), "BINARY")
+        """Return the collation that comparisons of the column use, in upper case; empty if it is not known."""
+        return self._collations.get(fold(column.name), "BINARY")
+
+    @cached_property
+    def _generated_from(self) -> Mapping[str, frozenset[str]]:
+        """The names in the expression of each generated column; all are folded."""
+        if isinstance(self.definition, tree.Unknown):
+            generated = (name for name, column in self._columns.items() if column.generated)
+            return dict.fromkeys(generated, frozenset(self._columns))
+        return {name: _names_in(each) for name, each in self._of_columns(tree.Generated)}
 
     @cached_property
     def primary_key(self) -> tuple[Column, ...]:
@@ -276,9 +357,10 @@ class Table:
 
     def depends_on(self, index: Index) -> frozenset[str]:
         """Return the columns, folded, on which the entries of an index of this table depend; perhaps more."""
-        named = index.words | {fold(name) for name in index.columns if name is not None}
-        generated = self.text.generated
-        found = reachable(named, lambda name: [fold(t.name) for t in generated.get(name, ())])
+        named = {fold(name) for name in index.columns if name is not None}
+        if index.definition is not None:
+            named |= _names_in(index.definition)
+        found = reachable(named, lambda name: self._generated_from.get(name, ()))
         return frozenset(name for name in found if self.column(name) is not None)
 
     @cached_property
@@ -299,12 +381,20 @@ class Table:
 
     def is_found_by_key(self, statement: Statement) -> bool:
         """Return whether the WHERE clause of a statement compares a key of this table with a value."""
-        where = statement.find("WHERE")
-        keys = {fold(key[0].name) for key in self.keys if len(key) == 1}
-        return where is not None and any(
-            token.text in ("=", "==") and fold(statement.tokens[index - 1].name) in keys
-            for index, token in statement.top_level(where)
-        )
+        match statement.tree:
+            case (
+                tree.Update(where=where)
+                | tree.Delete(where=where)
+                | tree.Query(select=tree.Select(where=where))
+            ):
+                return any(map(self._compares_key, tree.conjuncts(where)))
+        return False
+
+    def _compares_key(self, condition: tree.Expression) -> bool:
+        match condition:
+            case tree.Binary(tree.Reference(name=name), "="):
+                return (self.column(name.text),) in self.keys
+        return False
 
     @property
     def insertable(self) -> tuple[Column, ...]:
@@ -359,7 +449,14 @@ class Schema:
     def inserted_by_triggers(self) -> frozenset[str]:
         """The tables, folded, into which any trigger inserts rows."""
         triggers = (trigger for group in self.triggers.values() for trigger in group)
-        return frozenset[str]().union(*(trigger.text.inserts for trigger in triggers))
+        return frozenset[str]().union(*(trigger.inserts for trigger in triggers))
+
+    def referring_to(self, table: str) -> Iterator[str]:
+        """Yield the names of the other tables, their triggers, and the views that use this folded name."""
+        others: list[Table | View | Trigger] = [*self.views.values()]
+        others += (each for name, each in self.tables.items() if name != table)
+        others += (each for name, on in self.triggers.items() if name != table for each in on)
+        return (each.name for each in others if table in _names_in(each.definition))
 
     def triggers_on(self, name: str) -> Sequence[Trigger]:
         """Return the triggers on a table or view."""
@@ -368,7 +465,9 @@ class Schema:
 
 def written_table(statement: Statement, schema: Schema | None) -> Table | None:
     """Return the table that an INSERT, UPDATE or DELETE names; None if it is not known."""
-    return None if schema is None else schema.tables.get(target(statement).table)
+    if schema is None or not isinstance(statement.tree, tree.Write):
+        return None
+    return schema.tables.get(statement.tree.target.name.folded)
 
 
 def cached_by_schema(

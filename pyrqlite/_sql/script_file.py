@@ -1,6 +1,6 @@
 """Files of SQL, such as dumps: whether one is complete, and what it does to the connection that runs it.
 
-They may be large, so only the statements that matter here are cut into tokens.
+They may be large, so only the statements that matter here are parsed.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ import re
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
-from pyrqlite._sql.identifiers import fold, words
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.statement import parse
-from pyrqlite._sql.tokens import significant
-from pyrqlite.errors import ProgrammingError
+from pyrqlite.errors import InvalidStatementError, ProgrammingError
 
 _MIB = 1 << 20
 _STRINGS = rb"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?(?:\*/|\Z)"""
@@ -125,22 +125,29 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
 
 def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
     """Return the savepoints that are open after this statement, the newest first. None stands for BEGIN."""
-    tokens = [token for token in significant(sql) if token.text != ";"]
-    verb, name = tokens[0].keyword, fold(tokens[-1].name)
-    if verb in ("BEGIN", "SAVEPOINT"):
-        return [name if verb == "SAVEPOINT" else None, *opened]
-    if verb == "RELEASE" or any(token.keyword == "TO" for token in tokens):
-        return opened[opened.index(name) + (verb == "RELEASE") :] if name in opened else opened
-    return []
+    match parse(sql).tree:
+        case tree.Begin():
+            return [None, *opened]
+        case tree.Savepoint(name):
+            return [name.folded, *opened]
+        case tree.Commit() | tree.Rollback(savepoint=None):
+            return []
+        case tree.Rollback(tree.Name() as name) if name.folded in opened:
+            return opened[opened.index(name.folded) :]
+        case tree.Release(name) if name.folded in opened:
+            return opened[opened.index(name.folded) + 1 :]
+        case tree.Unknown(reason):
+            raise InvalidStatementError(reason)
+    return opened
 
 
 def _note(script: ScriptFile, sql: str, place: range) -> None:
     statement = parse(sql)
     if statement.verb != "PRAGMA":
         refuse(statement)
-        tokens = statement.tokens
-        if len(tokens) > 2 and tokens[1].keyword == "TABLE":
-            script.tables.add(fold(tokens[2].name))
+        match statement.tree:
+            case tree.CreateTable() | tree.CreateTableAs() as table if not table.if_not_exists:
+                script.tables.add(table.name.folded)
         return
     name, kind = pragma_name(statement), pragma_kind(statement)
     if kind is PragmaKind.TUNING or name == "encoding":

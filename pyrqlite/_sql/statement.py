@@ -50,6 +50,7 @@ _KINDS = {
 COMPOUND = frozenset({"UNION", "EXCEPT", "INTERSECT"})
 # The results of these functions depend on what a connection has done before.
 STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
+_BEFORE_TRIGGER = ("EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY")
 # Longer texts (a VALUES of thousands of rows) are parsed anew: they seldom come back, and would fill the cache.
 _CACHED_LENGTH = 16_384
 
@@ -204,7 +205,7 @@ def parse(sql: str) -> Statement:
 def split(script: str) -> list[str]:
     """Return the statements of a script, each without the blanks, comments and semicolons around it."""
     _check_text(script)
-    return [_text_of(script, tokens) for tokens in _statements(significant(script))]
+    return [_text_of(script, tokens) for tokens in _statements(script)]
 
 
 def _text_of(sql: str, tokens: Sequence[Token]) -> str:
@@ -221,18 +222,16 @@ def _check_text(sql: str) -> None:
 def parse_once(sql: str) -> Statement:
     """Do the same as `parse`, for a text that will not come back."""
     _check_text(sql)
-    statements = _statements(significant(sql))
+    statements = _statements(sql)
     if len(statements) > 1:
         raise ProgrammingError(
             "You can only execute one statement at a time. Use executescript() for several."
         )
     if not statements:
         return Statement("", (), 0, "", StatementKind.EMPTY, Placeholders(()), None)
-    start = statements[0][0].start
-    tokens = tuple(
-        Token(token.kind, token.text, token.start - start) if start else token
-        for token in statements[0]
-    )
+    tokens = tuple(statements[0])
+    if offset := tokens[0].start:
+        tokens = tuple(Token(token.kind, token.text, token.start - offset) for token in tokens)
     text = _text_of(sql, statements[0])
     main = _main(tokens)
     verb = tokens[main].keyword if main < len(tokens) else ""
@@ -263,33 +262,33 @@ def parse_once(sql: str) -> Statement:
 _parse_cached = lru_cache(maxsize=1024)(parse_once)
 
 
-def _statements(tokens: Sequence[Token]) -> list[list[Token]]:
+def _statements(sql: str) -> list[list[Token]]:
     """Cut at semicolons, but not at those in the body of a trigger, which ends with `; END`."""
+    tokens = significant(sql)
+    if ";" not in sql:
+        return [tokens] if tokens else []
     found: list[list[Token]] = []
     current: list[Token] = []
-    in_trigger = False
     for token in tokens:
         if token.text != ";":
             current.append(token)
-            in_trigger = in_trigger or (token.keyword == "TRIGGER" and _creates_trigger(current))
             continue
-        if in_trigger and not _body_ended(current):
+        if _creates_trigger(current) and not _body_ended(current):
             current.append(token)
             continue
         if current:
             found.append(current)
-        current, in_trigger = [], False
+        current = []
     if current:
         found.append(current)
     return found
 
 
-def _creates_trigger(head: Sequence[Token]) -> bool:
-    words = [token.keyword for token in head]
-    if words[:1] == ["EXPLAIN"]:
-        words = words[3:] if words[1:3] == ["QUERY", "PLAN"] else words[1:]
-    return words in (["CREATE", "TRIGGER"], ["CREATE", "TEMP", "TRIGGER"]) or (
-        words == ["CREATE", "TEMPORARY", "TRIGGER"]
+def _creates_trigger(statement: Sequence[Token]) -> bool:
+    head = [token.keyword for token in statement[: len(_BEFORE_TRIGGER) + 1]]
+    return (
+        "CREATE" in head
+        and next((word for word in head if word not in _BEFORE_TRIGGER), "") == "TRIGGER"
     )
 
 

@@ -60,8 +60,8 @@ _TOKEN = re.compile(
     (?P<SPACE>     [ \t\n\f\r][ \t\n\v\f\r]* | \ufeff | --[^\n]* | /\*(?=.)(?:.*?\*/|.*) )
   | (?P<BLOB>      [xX]'(?:[0-9a-fA-F]{{2}})*' )
   | (?P<WORD>      (?!\ufeff)(?![xX]')[{_ID_START}][{_ID}]* )
-  | (?P<STRING>    '(?:[^']|'')*' )
-  | (?P<QUOTED>    "(?:[^"]|"")*" | `(?:[^`]|``)*` | \[[^\]]*\] )
+  | (?P<STRING>    '[^']*+(?:''[^']*+)*' )
+  | (?P<QUOTED>    "[^"]*+(?:""[^"]*+)*" | `(?:[^`]|``)*` | \[[^\]]*\] )
   | (?P<NUMBER>    (?: 0[xX][0-9a-fA-F]+(?:_[0-9a-fA-F]+)*
                      | (?: [0-9]+(?:_[0-9]+)*(?:\.(?:[0-9]+(?:_[0-9]+)*)?|(?!\.)) | \.[0-9]+(?:_[0-9]+)* )
                        (?:[eE][+-]?[0-9]+(?:_[0-9]+)*)? ) (?![{_ID}]) )
@@ -71,23 +71,24 @@ _TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_KINDS = {kind.name: kind for kind in TokenKind}
+_KINDS: dict[str | None, TokenKind] = {kind.name: kind for kind in TokenKind}
 
 
 def tokenize(sql: str) -> list[Token]:
     """Return all tokens of `sql`, spaces and comments included: joined, their texts are `sql` again."""
     return [
-        Token(_KINDS[match.lastgroup or ""], match.group(), match.start())
+        Token(_KINDS[match.lastgroup], match.group(), match.start())
         for match in _TOKEN.finditer(sql)
     ]
 
 
 def significant(sql: str) -> list[Token]:
     """Return the tokens of `sql` without spaces and comments."""
+    new = tuple.__new__  # twice as quick as Token(), which counts in a long VALUES
     return [
-        Token(_KINDS[match.lastgroup or ""], match.group(), match.start())
+        new(Token, (_KINDS[kind], match[0], match.start()))
         for match in _TOKEN.finditer(sql)
-        if match.lastgroup != "SPACE"
+        if (kind := match.lastgroup) != "SPACE"
     ]
 
 

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.reader import Reader
-from pyrqlite._sql.tokens import TokenKind
+from pyrqlite._sql.tokens import TokenKind, unquote
 
 QUERY_START = ("SELECT", "VALUES", "WITH")
 CLOCK_KEYWORDS = ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
@@ -40,7 +40,7 @@ class ExpressionRules(Reader, ABC):
         """Read an expression whose operators have a higher precedence than `above`."""
         first = self.position
         left = self.span(first, self.operand())
-        while (level := _PRECEDENCE.get(self.peek(), 0)) > above:
+        while (level := _PRECEDENCE.get(self.words[self.position], 0)) > above:
             left = self.span(first, self._operation(left, level))
         return left
 
@@ -81,28 +81,34 @@ class ExpressionRules(Reader, ABC):
 
     def operand(self) -> tree.Expression:
         """Read what an expression begins with. The caller gives it its span."""
-        match self.tokens[self.position].kind:
-            case TokenKind.PARAMETER:
-                return tree.Parameter(self.numbers[self.advance().start])
-            case TokenKind.NUMBER:
-                return tree.Literal(_number(self.advance().text))
-            case TokenKind.STRING if self.peek(1) != ".":
-                return tree.Literal(self.advance().name)
-            case TokenKind.BLOB:
-                return tree.Literal(bytes.fromhex(self.advance().text[2:-1]))
+        if value := self._value():
+            self.position += 1
+            return value
         if self.peek() == "(":
             return self._list_or_subquery()
-        word = self.accept(
-            "NULL", "NOT", "-", "+", "~", "EXISTS", "CASE", "CAST", "RAISE", *CLOCK_KEYWORDS
-        )
+        word = self.accept("NOT", "-", "+", "~", "EXISTS", "CASE", "CAST", "RAISE", *CLOCK_KEYWORDS)
         if word:
             return self._operand_after(word)
         return self._call() if self.peek(1) == "(" else self._reference()
 
+    def _value(self) -> tree.Literal | tree.Parameter | None:
+        """Return the next token as a value, if it is one, without reading it."""
+        kind, text, start = self.tokens[self.position]
+        match kind:
+            case TokenKind.PARAMETER:
+                return tree.Parameter(self.numbers[start])
+            case TokenKind.WORD:
+                return tree.Literal(None) if self.peek() == "NULL" else None
+            case TokenKind.NUMBER:
+                return tree.Literal(_number(text))
+            case TokenKind.STRING if self.peek(1) != ".":
+                return tree.Literal(unquote(text))
+            case TokenKind.BLOB:
+                return tree.Literal(bytes.fromhex(text[2:-1]))
+        return None
+
     def _operand_after(self, word: str) -> tree.Expression:
         match word:
-            case "NULL":
-                return tree.Literal(None)
             case "NOT":
                 return tree.Unary(word, self.expression(_PRECEDENCE["AND"]))
             case "-" | "+" | "~":
@@ -243,6 +249,8 @@ class ExpressionRules(Reader, ABC):
 
 def _number(text: str) -> int | float:
     """Return the value of a number: hexadecimal ones have 64 bits with a sign, larger decimal ones are REAL."""
+    if text.isdecimal() and len(text) < 19:
+        return int(text)
     text = text.replace("_", "")
     if text[:2] in ("0x", "0X"):
         value = int(text, 16)

@@ -38,11 +38,12 @@ class Reader:
         self.text = text
         self.numbers = numbers
         self.tokens = [*tokens, *_END]
-        self.words = [token.keyword or token.text for token in self.tokens]
+        # What rules compare. Quotes are kept, so only a bare word can equal a keyword.
+        self.words = [word.upper() if word.isascii() else word for _, word, _ in self.tokens]
         self.position = 0
 
     def peek(self, ahead: int = 0) -> str:
-        """Return the text of a token without reading it: a keyword in upper case, nothing after the end."""
+        """Return the text of a token without reading it: in upper case, nothing after the end."""
         return self.words[self.position + ahead]
 
     def advance(self) -> Token:
@@ -83,13 +84,15 @@ class Reader:
 
     def span(self, first: int, node: N) -> N:
         """Give a node the span from the token at `first` to the last one that was read."""
-        node.start, node.stop = self.tokens[first].start, self.tokens[self.position - 1].end
+        last = self.tokens[self.position - 1]
+        node.start, node.stop = self.tokens[first].start, last.start + len(last.text)
         return node
 
     def list_of(self, rule: Callable[[], T]) -> list[T]:
         """Read one or more of a kind, with commas between them."""
         found = [rule()]
-        while self.accept(","):
+        while self.words[self.position] == ",":
+            self.position += 1
             found.append(rule())
         return found
 
