@@ -15,7 +15,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.statement import parse
-from pyrqlite.errors import InvalidStatementError, ProgrammingError
+from pyrqlite.errors import ProgrammingError
 
 _MIB = 1 << 20
 _STRINGS = rb"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?(?:\*/|\Z)"""
@@ -126,7 +126,7 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
 def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
     """Return the savepoints that are open after this statement, the newest first. None stands for BEGIN."""
     match parse(sql).tree:
-        case tree.Begin():
+        case tree.Begin() | tree.Unknown():  # a statement that was cut ends nothing
             return [None, *opened]
         case tree.Savepoint(name):
             return [name.folded, *opened]
@@ -136,8 +136,6 @@ def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
             return opened[opened.index(name.folded) :]
         case tree.Release(name) if name.folded in opened:
             return opened[opened.index(name.folded) + 1 :]
-        case tree.Unknown(reason):
-            raise InvalidStatementError(reason)
     return opened
 
 

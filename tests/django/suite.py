@@ -46,6 +46,9 @@ update update_only_fields validation xor_lookups
 """
 
 SETTINGS = """
+from tests.known_syntax import require_known_syntax
+
+require_known_syntax()
 DATABASES = {{
     alias: {{"ENGINE": "django_rqlite", "NAME": ":memory:", "TEST": {{"NAME": name}}}}
     for alias, name in {names!r}.items()

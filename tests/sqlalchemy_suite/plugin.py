@@ -8,6 +8,7 @@ import warnings
 import pytest
 
 from pyrqlite import DeterminismWarning
+from tests.known_syntax import require_known_syntax
 from tests.sqlalchemy_suite import known
 from tests.sqlalchemy_suite.server import running_server
 
@@ -17,6 +18,7 @@ _servers = contextlib.ExitStack()
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """Start the server, one for each worker of xdist, and tell the plugin its URL."""
+    require_known_syntax()
     config.add_cleanup(_servers.close)
     config.option.dburi = [_servers.enter_context(running_server())]
 

@@ -58,6 +58,7 @@ def test_patterns(
         "SELECT name LIKE NULL, name LIKE 5, name LIKE -5 FROM t",
         "SELECT name FROM t WHERE name LIKE 'a_' ESCAPE '!' LIMIT 1",
         "SELECT name AS like FROM t WHERE NOT like = 2",
+        "SELECT like('a%', name), like('a!_', name, '!'), name LIKE 'a%' LIKE 1 FROM t",
     ],
 )
 def test_statements(databases: list[sqlite3.Connection], sql: str) -> None:
@@ -71,11 +72,11 @@ def test_escape_has_to_be_a_text() -> None:
 
 
 def test_other_statements_stay() -> None:
-    for sql in ("SELECT like('a', 'b')", "CREATE VIEW v AS SELECT 1 LIKE 2", "DELETE FROM t"):
+    for sql in ("SELECT like FROM t", "CREATE VIEW v AS SELECT 1 LIKE 2", "DELETE FROM t"):
         assert with_case_sensitive_like(parse(sql)) is parse(sql)
 
 
 @pytest.mark.parametrize("sql", ["SELECT 'a' LIKE -", "SELECT 'a' LIKE 'b' ||"])
-def test_an_incomplete_pattern(databases: list[sqlite3.Connection], sql: str) -> None:
-    with pytest.raises(sqlite3.OperationalError, match="syntax"):
-        databases[1].execute(with_case_sensitive_like(parse(sql)).text)
+def test_an_incomplete_pattern(sql: str) -> None:
+    with pytest.raises(NotSupportedError, match="incomplete input"):
+        with_case_sensitive_like(parse(sql))

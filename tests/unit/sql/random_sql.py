@@ -1,0 +1,149 @@
+"""Random statements of all kinds, after https://www.sqlite.org/syntaxdiagrams.html. Most have a valid syntax."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from random import Random
+
+# `<rule>` is one of its choices, `<rule>,` a list of them, `{...}` is optional. A first choice is never recursive.
+_GRAMMAR = """
+statement: <query> ! <query> ! <write> ! <write> ! <create> ! <create> ! <alter> ! <other>
+    ! EXPLAIN {QUERY PLAN} <write>
+name: a ! b ! "a" ! [b] ! `a` ! 'b' ! "x""y" ! é ! key ! end ! replace ! filter ! over ! window ! like
+object: <name> ! main . <name>
+number: 1 ! 0 ! 2 ! 007 ! 1.5 ! .5 ! 2. ! 1e2 ! 1_0 ! 0x1F ! 0xffffffffffffffff ! 9223372036854775808
+literal: <number> ! <number> ! 'a' ! 'it''s;' ! '' ! x'00fF' ! NULL
+prefix: - ! + ! ~ ! NOT
+infix: OR ! AND ! = ! == ! <> ! != ! < ! <= ! > ! >= ! & ! | ! << ! >> ! + ! - ! * ! / ! % ! || ! -> ! ->>
+    ! IS {NOT} {DISTINCT FROM} ! {NOT} LIKE ! {NOT} GLOB ! {NOT} MATCH
+postfix: ISNULL ! NOTNULL ! NOT NULL ! COLLATE nocase ! {NOT} IN ( <number>, )
+column: a ! b ! t . a
+formula: <column> ! <formula> <infix> <formula> ! <formula> <infix> <formula> ! <prefix> <formula>
+    ! <formula> <postfix> ! <formula> {NOT} BETWEEN <formula> AND <formula> ! <column>
+    ! <formula> LIKE <column> {<infix> <column>} ESCAPE <formula>
+atom: <literal> ! <name> ! <object> . <name> ! ?1 ! ?2 ! TRUE ! CURRENT_TIME
+e: <atom> ! <atom> ! <e> <infix> <e> ! <e> <infix> <e> ! <prefix> <e> ! <e> <postfix> ! ( <e>, ) ! <call>
+    ! <e> {NOT} REGEXP <atom> {ESCAPE <e>} ! <e> {NOT} BETWEEN <atom> AND <e> ! <e> {NOT} IN <among>
+    ! CAST ( <e> AS {<type>} ) ! CASE {<e>} WHEN <e> THEN <e> {WHEN <e> THEN <e>} {ELSE <e>} END
+    ! {EXISTS} ( <query> ) ! RAISE ( <raise> )
+raise: IGNORE ! ABORT , <e> ! FAIL , 'no' ! ROLLBACK , 'no'
+among: ( ) ! ( <e>, ) ! ( <query> ) ! <object> {( <e>, )}
+type: INT ! <name> <name> ! VARCHAR ( 10 ) ! DECIMAL ( + 10 , - 2 )
+distinct: DISTINCT ! ALL
+call: f ( {*} ) {OVER <name>} ! "f" ( {<distinct>} <e>, {<order>} ) {FILTER ( WHERE <e> )} {OVER <window>}
+window: ( {w} {PARTITION BY <e>,} {<order>} {<frame>} )
+frame: <unit> <low> {EXCLUDE <excluded>} ! <unit> BETWEEN <low> AND <high>
+unit: ROWS ! RANGE ! GROUPS
+low: UNBOUNDED PRECEDING ! CURRENT ROW ! <e> PRECEDING
+high: UNBOUNDED FOLLOWING ! CURRENT ROW ! <e> FOLLOWING
+excluded: NO OTHERS ! CURRENT ROW ! GROUP ! TIES
+direction: ASC ! DESC
+term: <e> {<direction>} ! <e> {<direction>} NULLS FIRST ! <e> NULLS LAST
+order: ORDER BY <term>,
+limit: LIMIT <e> {OFFSET <e>} ! LIMIT <e> , <e>
+with: WITH {RECURSIVE} <common>,
+common: <name> {( <name>, )} AS {MATERIALIZED} ( <query> ) ! <name> AS NOT MATERIALIZED ( <query> )
+query: {<with>} {<core> <compound>} <select> {<order>} {<limit>} ! {<with>} {<core> <compound>} <core>
+compound: UNION {ALL} ! EXCEPT ! INTERSECT
+core: <select> ! VALUES <row>,
+row: ( <e> , <e> )
+select: SELECT {<distinct>} <result>, {FROM <sources>} {WHERE <e>} {GROUP BY <e>,} {HAVING <e>}
+    {WINDOW <name> AS <window>}
+alias: AS <name> ! <name>
+result: <e> {<alias>} ! <e> ! * ! <name> . *
+sources: <source> ! <sources> <join> <source> {ON <e>} ! <sources> <join> <source> USING ( <name>, )
+join: , ! JOIN ! {NATURAL} LEFT {OUTER} JOIN ! RIGHT JOIN ! OUTER FULL JOIN ! INNER JOIN ! CROSS JOIN
+source: <object> {<alias>} {<hint>} ! <object> ( {<e>,} ) {<alias>} ! ( <query> ) {<alias>}
+    ! ( <sources> ) {<alias>}
+hint: NOT INDEXED ! INDEXED BY <name>
+resolution: ROLLBACK ! ABORT ! FAIL ! IGNORE ! REPLACE
+insert: INSERT {OR <resolution>} ! REPLACE
+target: <object> {AS <name>}
+write: {<with>} <change> {RETURNING <result>,}
+change: <insert> INTO <target> {( <name>, )} <rows> ! DELETE FROM <target> {<hint>} {WHERE <e>}
+    ! UPDATE {OR <resolution>} <target> {<hint>} SET <assignment>, {FROM <sources>} {WHERE <e>}
+rows: DEFAULT VALUES ! <query> ! VALUES <row>, {<upsert>} {<upsert>} {ON CONFLICT DO <do>}
+upsert: ON CONFLICT ( <term>, ) {WHERE <e>} DO <do>
+do: NOTHING ! UPDATE SET <assignment>, {WHERE <e>}
+assignment: <name> = <e> ! ( <name>, ) == <e>
+new: {IF NOT EXISTS} <object>
+create: CREATE {TEMP} TABLE <new> ( <definition>, {, <rule>,} ) {<option>,}
+    ! CREATE TABLE <new> ( <definition>, {, <rule> <rule>} ) ! CREATE TABLE <new> AS <query>
+    ! CREATE {UNIQUE} INDEX <new> ON <name> ( <term>, ) {WHERE <e>}
+    ! CREATE {TEMPORARY} VIEW <new> {( <name>, )} AS <query>
+    ! CREATE VIRTUAL TABLE <new> USING <name> {( <definition>, )}
+    ! CREATE {TEMP} TRIGGER <new> {<timing>} <event> ON <object> {FOR EACH ROW} {WHEN <e>}
+      BEGIN <step> ; {<step> ;} END
+timing: BEFORE ! AFTER ! INSTEAD OF
+event: INSERT ! DELETE ! UPDATE {OF <name>,}
+step: <query> ! <insert> INTO <name> <rows> ! UPDATE <name> SET <assignment>, ! DELETE FROM <name> {WHERE <e>}
+option: STRICT ! WITHOUT ROWID
+definition: <name> {<type>} {<constraint>} {<constraint>} {<constraint>}
+conflict: {ON CONFLICT <resolution>}
+constraint: {NOT} NULL <conflict> ! PRIMARY KEY {<direction>} <conflict> {AUTOINCREMENT} ! UNIQUE <conflict>
+    ! CONSTRAINT <name> ! CHECK ( <e> ) ! DEFAULT <default> ! COLLATE <name> ! <references> ! <deferrable>
+    ! {GENERATED ALWAYS} AS ( <e> ) {STORED} ! AS ( <e> ) VIRTUAL
+default: {-} <literal> ! ( <e> ) ! <name> ! CURRENT_TIMESTAMP ! FALSE
+rule: CONSTRAINT <name> ! PRIMARY KEY ( <term>, {AUTOINCREMENT} ) <conflict> ! UNIQUE ( <term>, ) <conflict>
+    ! CHECK ( <e> ) <conflict> ! FOREIGN KEY ( <name>, ) <references> {<deferrable>}
+references: REFERENCES <name> {( <name>, )} {ON DELETE <action>} {MATCH <name>} {ON UPDATE <action>}
+action: CASCADE ! RESTRICT ! NO ACTION ! SET NULL ! SET DEFAULT
+deferrable: {NOT} DEFERRABLE {INITIALLY DEFERRED} ! DEFERRABLE INITIALLY IMMEDIATE
+alter: ALTER TABLE <object> <alteration> ! DROP <kind> {IF EXISTS} <object>
+alteration: RENAME TO <name> ! RENAME {COLUMN} <name> TO <name> ! ADD {COLUMN} <definition> ! DROP {COLUMN} <name>
+kind: TABLE ! INDEX ! VIEW ! TRIGGER
+other: <control> ! <control> ! ANALYZE {<object>} ! REINDEX {<object>} ! VACUUM {<name>} {INTO <e>}
+    ! ATTACH {DATABASE} <e> AS <e> {KEY <e>} ! DETACH {DATABASE} <e> ! <pragma>
+pragma: PRAGMA <object> {= <setting>} ! PRAGMA <object> ( <setting> )
+setting: <name> ! {-} 1 ! + 1.5 ! ON ! DELETE ! DEFAULT
+control: BEGIN {<behavior>} {<transaction>} ! COMMIT {<transaction>} ! END {<transaction>} ! SAVEPOINT <name>
+    ! ROLLBACK {<transaction>} {TO <savepoint>} ! RELEASE <savepoint>
+savepoint: {SAVEPOINT} <name>
+behavior: DEFERRED ! IMMEDIATE ! EXCLUSIVE
+transaction: TRANSACTION {<name>}
+"""
+_RULES = {
+    name: re.split(r"\s!\s", choices)
+    for name, choices in re.findall(r"^(\w+):(.*(?:\n .*)*)", _GRAMMAR, re.MULTILINE)
+}
+_FLAT = (
+    "atom",
+    "column",
+    "infix",
+    "literal",
+    "name",
+    "postfix",
+    "prefix",
+)  # no choice is recursive
+_KEYWORDS = sorted({*re.findall(r"\b[A-Z_]{2,}", _GRAMMAR)})
+_GAPS = [" "] * 12 + ["\n\t", "/* ; ' */", " -- ) \n"]
+
+
+def words_of(rule: str, random: Random, depth: int = 6) -> Iterator[str]:
+    """Yield the tokens of a random text for this rule. Below `depth` rules, it takes the shortest way."""
+    may_grow = depth > 0
+    choice = random.choice(_RULES[rule]) if may_grow or rule in _FLAT else _RULES[rule][0]
+    chance = 0.4 if may_grow else 0
+    choice = re.sub(r"\{(.*?)\}", lambda part: part[1] if random.random() < chance else "", choice)
+    for word in choice.split():
+        inner = re.fullmatch(r"<(\w+)>(,?)", word)
+        if inner is None:
+            yield word
+            continue
+        yield from words_of(inner[1], random, depth - 1)
+        if inner[2] and random.random() < chance:
+            yield ","
+            yield from words_of(inner[1], random, depth - 1)
+
+
+def joined(words: list[str], random: Random) -> str:
+    """Return the tokens as SQL, in any case, with blanks and comments between them."""
+    return "".join(random.choice(_GAPS) + random.choice((word, word.lower())) for word in words)
+
+
+def mutated(words: list[str], random: Random) -> list[str]:
+    """Return the tokens with one left out, added or replaced. That finds forms which no diagram shows."""
+    place = random.randrange(len(words))
+    added = random.choice(([], [random.choice(words)], [random.choice(_KEYWORDS)]))
+    return [*words[:place], *added, *words[place + random.randint(0, 1) :]]
