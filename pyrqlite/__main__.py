@@ -14,7 +14,7 @@ import signal
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import pyrqlite
@@ -174,78 +174,26 @@ def _cluster(options: argparse.Namespace) -> int:
     cluster = LocalCluster(options.nodes, options.dir, options.port, ["-fk"] if options.fk else [])
     # If the terminal is closed, reading fails first, and the signal may interrupt the cleanup.
     atexit.register(cluster.stop)
-    by_key = sys.stdin.isatty() and options.nodes < 10  # else a number can have two digits
-    keyboard = _keys() if by_key else contextlib.nullcontext(sys.stdin.readline)
-    how = "Press a number" if by_key else "Type a number and Enter"
     with contextlib.suppress(KeyboardInterrupt), cluster:
         print(f"Connect to {cluster.url}", flush=True)
-        with keyboard as read:
-            while True:
-                leader = cluster.leader
-                for node in cluster.nodes:
-                    role = "leader" if node == leader else ""
-                    print(f"  {node.number}  {node.url}  {role if node.is_running else 'killed'}")
-                print(
-                    f"{how} to kill or start that node. Enter shows who leads; q ends.", flush=True
-                )
-                typed = read()
-                if not typed:  # nobody can type: run until a signal comes
-                    threading.Event().wait()
-                if typed.strip().lower() == "q":
-                    return 0
-                for node in cluster.nodes:
-                    if typed.strip() == str(node.number):
-                        node.kill() if node.is_running else node.start()
+        while True:
+            leader = cluster.leader
+            for node in cluster.nodes:
+                role = "leader" if node == leader else ""
+                print(f"  {node.number}  {node.url}  {role if node.is_running else 'killed'}")
+            print(
+                "Type a number and Enter to kill or start that node. Enter shows who leads; q ends.",
+                flush=True,
+            )
+            typed = sys.stdin.readline()
+            if not typed:  # nobody can type: run until a signal comes
+                threading.Event().wait()
+            if typed.strip().lower() == "q":
+                return 0
+            for node in cluster.nodes:
+                if typed.strip() == str(node.number):
+                    node.kill() if node.is_running else node.start()
     return 0
-
-
-@contextlib.contextmanager
-def _keys() -> Iterator[Callable[[], str]]:
-    """Give a function that waits for one key of the terminal. Restore the terminal at the end."""
-    if sys.platform == "win32":
-        import msvcrt
-
-        def read() -> str:
-            key = msvcrt.getwch()
-            if key in "\x00\xe0":  # a function key has two codes
-                key += msvcrt.getwch()
-            return "q" if key == "\x03" else key  # Ctrl-C is a key here
-
-        yield read
-    else:
-        import termios
-        import tty
-
-        def read() -> str:
-            key = sys.stdin.buffer.read(1)
-            # Delete sends ESC [ 3 ~, which must not kill node 3.
-            while re.fullmatch(rb"\x1b(O|\[[0-9;]*)?", key) and (more := sys.stdin.buffer.read(1)):
-                key = more if key == b"\x1b" and more not in b"O[" else key + more
-            return key.decode(errors="replace")
-
-        def restore() -> None:
-            with contextlib.suppress(OSError):
-                if os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp():
-                    return  # after Ctrl-Z, the terminal is the shell's
-            with contextlib.suppress(termios.error):  # the terminal may be closed
-                termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
-
-        def suspend(number: int, frame: object) -> None:
-            restore()
-            signal.signal(number, signal.SIG_DFL)
-            signal.raise_signal(number)  # returns after `fg`
-            signal.signal(number, suspend)
-            tty.setcbreak(sys.stdin, termios.TCSANOW)
-
-        termios.tcdrain(sys.stdin)  # a background job waits here until it has the terminal
-        before = termios.tcgetattr(sys.stdin)
-        handler = signal.signal(signal.SIGTSTP, suspend)
-        try:
-            tty.setcbreak(sys.stdin, termios.TCSANOW)
-            yield read
-        finally:
-            signal.signal(signal.SIGTSTP, handler)
-            restore()
 
 
 def _with_admin(run: Any, options: argparse.Namespace) -> int:

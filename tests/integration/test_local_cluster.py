@@ -9,7 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -53,36 +53,6 @@ def test_command() -> None:
     lines = [line.split() for line in finished.stdout.splitlines() if line.startswith("  3")]
     assert len(lines) == 3
     assert [line[-1] for line in lines].count("killed") == 1
-
-
-@pytest.mark.slow
-@pytest.mark.cluster
-@pytest.mark.parametrize("end", ["q", "SIGINT", "SIGTERM", "SIGQUIT"])
-def test_command_takes_single_keys_and_restores_the_terminal(end: str) -> None:
-    termios = pytest.importorskip("termios")
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
-    command = [sys.executable, "-m", "pyrqlite", "cluster", "--nodes=1", f"--port={_free_ports(2)}"]
-    with ExitStack() as stack:
-        keyboard, terminal = os.openpty()
-        stack.callback(os.close, keyboard)
-        stack.callback(os.close, terminal)
-        before = termios.tcgetattr(terminal)
-        process = stack.enter_context(
-            subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, text=True)
-        )
-        stack.callback(process.terminate)
-        assert process.stdout is not None
-        roles = (line.split()[-1] for line in process.stdout if line.startswith("  1"))
-        assert next(roles) == "leader"
-        assert termios.tcgetattr(terminal) != before
-        os.write(keyboard, b"\x1b[15~1")  # F5, whose digits do not count, and 1
-        assert [next(roles), next(roles)] == ["leader", "killed"]
-        if end == "q":
-            os.write(keyboard, b"q")
-        else:
-            process.send_signal(getattr(signal, end))
-        assert process.wait(30) == 0
-        assert termios.tcgetattr(terminal) == before
 
 
 def test_port_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
