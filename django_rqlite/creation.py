@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sqlite3
 import tempfile
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -169,8 +168,10 @@ def _locations(settings_dict: Mapping[str, Any]) -> set[object]:
 @contextlib.contextmanager
 def _empty_database() -> Iterator[str]:
     """Create an empty SQLite file, and return its path."""
+    import apsw
+
     with tempfile.TemporaryDirectory() as folder:
         path = os.path.join(folder, "empty.db")
-        with contextlib.closing(sqlite3.connect(path)) as connection:
+        with contextlib.closing(apsw.Connection(path)) as connection:
             connection.execute("VACUUM")
         yield path

@@ -4,7 +4,6 @@ With `connections`, `cursors`, `constants`, `exceptions` and `extensions` it is 
 No other module imports these six. New code uses `pyrqlite.connect`.
 """
 
-import sqlite3
 import sys
 
 import pyrqlite
@@ -45,6 +44,7 @@ from pyrqlite import (
     register_adapter,
     threadsafety,
 )
+from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 from pyrqlite.connections import Connection
 from pyrqlite.constants import UNLIMITED_REDIRECTS
 from pyrqlite.cursors import Cursor, Row
@@ -61,8 +61,8 @@ if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"
 connect = Connection
 
 # SQLAlchemy's SQLite dialect asks the module for these.
-sqlite_version_info = sqlite3.sqlite_version_info
-sqlite_version = sqlite3.sqlite_version
+sqlite_version_info = OLDEST_SQLITE
+sqlite_version = ".".join(map(str, OLDEST_SQLITE))
 
 __all__ = [
     "BINARY",

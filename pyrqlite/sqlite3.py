@@ -12,11 +12,13 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import parse_qs, unquote
 
 import pyrqlite
 from pyrqlite import options as _options
+from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 from pyrqlite._sql.statement import parse, split
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
@@ -26,9 +28,26 @@ if TYPE_CHECKING:
     from typing import Self
 
 LEGACY_TRANSACTION_CONTROL = _options.LEGACY_TRANSACTION_CONTROL
-sqlite_version, sqlite_version_info = sqlite3.sqlite_version, sqlite3.sqlite_version_info
+sqlite_version_info = OLDEST_SQLITE
+sqlite_version = ".".join(map(str, OLDEST_SQLITE))
 dbapi2 = sys.modules[__name__]  # that of `sqlite3` would open a file
 __all__ = [name for name in vars(sqlite3.dbapi2) if not name.startswith("_")]
+
+# The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
+_LIMITS = {
+    sqlite3.SQLITE_LIMIT_LENGTH: 1_000_000_000,
+    sqlite3.SQLITE_LIMIT_SQL_LENGTH: 1_000_000_000,
+    sqlite3.SQLITE_LIMIT_COLUMN: 2_000,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
+    sqlite3.SQLITE_LIMIT_VDBE_OP: 250_000_000,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG: 127,
+    sqlite3.SQLITE_LIMIT_ATTACHED: 10,
+    sqlite3.SQLITE_LIMIT_LIKE_PATTERN_LENGTH: 50_000,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32_766,
+    sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
+}
 
 
 def __getattr__(name: str) -> Any:
@@ -49,7 +68,7 @@ class Cursor(pyrqlite.Cursor):
 
     def _execute(self, operation: str | Template, parameters: Any, *arguments: Any) -> Any:
         text = operation if isinstance(operation, str) else bind_template(operation)[0]
-        self._connection.trace(text)
+        self._connection._call_trace(text)
         lastrowid = self.lastrowid
         yield from super()._execute(operation, _without_nan(parameters), *arguments)
         if lastrowid is not None and parse(text).verb not in ("INSERT", "REPLACE"):
@@ -57,7 +76,7 @@ class Cursor(pyrqlite.Cursor):
         return self
 
     def _executemany(self, operation: str, rows: Iterable[Any], *arguments: Any) -> Any:
-        self._connection.trace(operation)
+        self._connection._call_trace(operation)
         return super()._executemany(operation, map(_without_nan, rows), *arguments)
 
     def _executescript(self, script: str) -> Any:
@@ -65,7 +84,7 @@ class Cursor(pyrqlite.Cursor):
         is_open = connection.in_transaction or not connection.autocommit
         if is_open and connection.autocommit != LEGACY_TRANSACTION_CONTROL:
             return self._execute_in_transaction(script)
-        connection.trace(script)
+        connection._call_trace(script)
         return super()._executescript(script)
 
     def _execute_in_transaction(self, script: str) -> Flow[Self]:
@@ -143,7 +162,7 @@ class Connection(pyrqlite.Connection):
         """Have a function called with each statement, before it runs."""
         self._trace = trace_callback
 
-    def trace(self, statement: str) -> None:
+    def _call_trace(self, statement: str) -> None:
         """Call the function that `set_trace_callback` has set. Its errors do not stop the program."""
         if self._trace is not None:
             with suppress(Exception):  # as in `sqlite3`
@@ -168,28 +187,35 @@ class Connection(pyrqlite.Connection):
             yield file
 
     @contextmanager
-    def _copy(self) -> Iterator[sqlite3.Connection]:
-        """Open a copy of the database, without the tables of the driver."""
-        with self._backup_file() as file, closing(sqlite3.connect(file)) as copy:
-            own = copy.execute(
-                "SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'trigger') "
-                "AND substr(name, 1, ?) = ? ORDER BY type DESC",
-                (len(pyrqlite.INTERNAL_PREFIX), pyrqlite.INTERNAL_PREFIX),
-            ).fetchall()
-            for kind, name in own:
-                copy.execute(f"DROP {kind} {pyrqlite.quote_name(name)}")
-            copy.commit()
-            yield copy
+    def _copy(self) -> Iterator[Path]:
+        """Copy the database to a temporary file, without the tables of the driver."""
+        import apsw
+
+        with self._backup_file() as file:
+            with closing(apsw.Connection(file)) as copy:
+                own = copy.execute(
+                    "SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'trigger') "
+                    "AND substr(name, 1, ?) = ? ORDER BY type DESC",
+                    (len(pyrqlite.INTERNAL_PREFIX), pyrqlite.INTERNAL_PREFIX),
+                )
+                for kind, name in list(own):
+                    copy.execute(f"DROP {kind} {pyrqlite.quote_name(name)}")
+            yield Path(file)
 
     def backup(self, target: Any, **options: Any) -> None:
-        """Copy the database to a connection of `sqlite3`, or of this module. `options` are those of `sqlite3`."""
-        with self._copy() as copy:
+        """Copy the database to a connection of `sqlite3`, or of this module. `options` are those of `sqlite3`.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup` and `Admin.load`.
+        """
+        # The standard library only copies pages here: its SQLite may be too old to read the schema.
+        with self._copy() as file, closing(sqlite3.connect(file)) as copy:
             if not isinstance(target, pyrqlite.Connection):
                 copy.backup(target, **options)
                 return
-            with closing(sqlite3.connect(":memory:")) as image:
+            image_file = file.with_name("image.db")
+            with closing(sqlite3.connect(image_file)) as image:
                 copy.backup(image, **options)
-                target.admin.load(io.BytesIO(image.serialize()))
+            target.admin.load(image_file)
 
     def iterdump(self, *, filter: str | None = None) -> Iterator[str]:
         """Yield the statements that make the same database. `filter` is a LIKE pattern for names."""
@@ -200,19 +226,18 @@ class Connection(pyrqlite.Connection):
 
     def serialize(self) -> bytes:
         """Return the database as the bytes of a SQLite file."""
-        with self._copy() as copy:
-            return copy.serialize()
+        with self._copy() as file:
+            return file.read_bytes()
 
     def deserialize(self, data: bytes) -> None:
         """Replace the database by the bytes of a SQLite file, for all clients."""
         self.admin.load(io.BytesIO(data))
 
     def getlimit(self, category: int, /) -> int:
-        """Return a limit of SQLite, such as `SQLITE_LIMIT_VARIABLE_NUMBER`: the server has the default values."""
-        with closing(sqlite3.connect(":memory:")) as local:
-            limit = local.getlimit(category)
-        # Some distributions of Linux allow more parameters.
-        return min(limit, 32766) if category == sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER else limit
+        """Return a limit of SQLite, such as `SQLITE_LIMIT_VARIABLE_NUMBER`; ProgrammingError if there is none."""
+        if category not in _LIMITS:
+            raise pyrqlite.ProgrammingError("'category' is out of bounds")
+        return _LIMITS[category]
 
     def setlimit(self, category: int, limit: int, /) -> int:
         """Return the limit, and do not change it: it belongs to the server."""

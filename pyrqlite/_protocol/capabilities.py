@@ -13,6 +13,8 @@ from pyrqlite.errors import NotSupportedError
 Version = tuple[int, ...]
 
 # It needs no request of its own: it travels with the schema, or with a read that comes before that.
+# The SQLite of the oldest server that is supported. A program may rely on its features with every server.
+OLDEST_SQLITE = (3, 46, 1)
 CAPABILITIES_QUERY = "SELECT sqlite_version(), encoding FROM pragma_encoding"
 
 

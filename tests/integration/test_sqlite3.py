@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3 as standard
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -104,6 +105,19 @@ def test_trace_and_text_factory(connection: sqlite3.Connection) -> None:
     connection.set_trace_callback(None)
     connection.execute("SELECT 1")
     assert seen == ["INSERT INTO t VALUES (?, ?)", "SELECT * FROM t"]
+
+
+def test_copies_of_a_schema_that_an_old_sqlite_cannot_read(connection: sqlite3.Connection) -> None:
+    connection.execute("CREATE VIEW v AS SELECT count(*), group_concat(a ORDER BY id) FROM t")
+    with closing(sqlite3.connect(":memory:")) as one, closing(sqlite3.connect(":memory:")) as other:
+        connection.backup(one)
+        other.deserialize(one.serialize())
+        assert other.execute("SELECT * FROM v").fetchall() == [(0, None)]
+
+
+def test_the_server_has_the_sqlite_that_the_module_names(connection: sqlite3.Connection) -> None:
+    [version] = connection.execute("SELECT sqlite_version()").fetchone()
+    assert (3, 46) <= sqlite3.sqlite_version_info <= tuple(map(int, version.split(".")))
 
 
 def test_copies(connection: sqlite3.Connection) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -29,6 +30,26 @@ def test_reads_send_nothing(connect: Connect, path: str) -> None:
     connection.execute("UPDATE t SET name = 'b' WHERE id = 1")
     assert query(connection, BY_KEY, 1)[0][1] == "b"
     assert sent.paths == ["/db/execute"]
+
+
+def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) -> None:
+    connection = connect(local=path)
+    connection.execute("ALTER TABLE line ADD COLUMN most DEFAULT 1_000")
+    connection.execute("INSERT INTO t (id) VALUES (1)")
+    query(connection, BY_KEY, 1)
+    sent = counting(connection)
+    assert query(connection, BY_KEY, 1)
+    assert sent.paths == []
+
+
+def test_a_text_that_is_not_utf_8_is_left_to_the_node(connect: Connect, path: str) -> None:
+    connection = connect(local=path)
+    connection.execute("INSERT INTO t (id, name) VALUES (1, 'a'), (2, CAST(x'ff' AS TEXT))")
+    query(connection, BY_KEY, 1)
+    sent = counting(connection)
+    with suppress(pyrqlite.Error):
+        query(connection, BY_KEY, 2)
+    assert "/db/query" in sent.paths
 
 
 def test_a_known_query_with_a_value_that_is_sent_in_another_form(

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import apsw
 import pytest
 
 from pyrqlite import Connection, OperationalError, OutcomeUnknownError
@@ -25,20 +25,20 @@ WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
 @pytest.fixture
 def copy(
     connect: Connect, path: str, rqlited_node: RqlitedNode, tmp_path: Path
-) -> Iterator[sqlite3.Connection]:
+) -> Iterator[apsw.Connection]:
     """A copy of the node's file, in which the row has the name 'file'."""
     connection = connect(local=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
     query(connection, READ)  # the database gets its number
     (tmp_path / "copy").write_bytes(rqlited_node.send("GET", "/db/backup").body)
-    opened = sqlite3.connect(tmp_path / "copy", isolation_level=None)
-    opened.executescript("PRAGMA journal_mode = WAL; UPDATE t SET name = 'file'")
+    opened = apsw.Connection(str(tmp_path / "copy"))
+    opened.execute("PRAGMA journal_mode = WAL; UPDATE t SET name = 'file'").fetchall()
     yield opened
     opened.close()
 
 
 @pytest.fixture
-def late(connect: Connect, copy: sqlite3.Connection, tmp_path: Path) -> Connection:
+def late(connect: Connect, copy: apsw.Connection, tmp_path: Path) -> Connection:
     """A connection that reads the copy."""
     connection = connect(local=str(tmp_path / "copy"))
     assert query(connection, READ) == [("file",)]
@@ -128,7 +128,7 @@ def test_the_clock_of_the_leader_goes_back(late: Connection, rqlited_node: Rqlit
 
 @pytest.mark.parametrize("is_own", [True, False])
 def test_only_the_clock_of_the_own_cluster_counts(
-    late: Connection, copy: sqlite3.Connection, is_own: bool
+    late: Connection, copy: apsw.Connection, is_own: bool
 ) -> None:
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
     late.execute("SELECT count(*) FROM t")

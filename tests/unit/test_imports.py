@@ -94,7 +94,7 @@ def test_dialect(file: Path) -> None:
 @pytest.mark.parametrize("file", files("django_rqlite"), ids=named)
 def test_django_backend(file: Path) -> None:
     found = {module.partition(".")[0] for module, _ in imports(file)}
-    assert found - {"django_rqlite", "django", "pyrqlite", "tenacity"} - STANDARD == set()
+    assert found - {"apsw", "django_rqlite", "django", "pyrqlite", "tenacity"} - STANDARD == set()
 
 
 def test_nothing_imports_the_layer_for_version_2() -> None:

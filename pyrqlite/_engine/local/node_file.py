@@ -19,28 +19,26 @@ rqlite allows that, but a careless reader gets wrong rows, or makes the node los
 from __future__ import annotations
 
 import os
-import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import repeat
-from operator import attrgetter, gt
 from time import monotonic
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._engine.transaction import versions
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.access import Access
-from pyrqlite._plan.columns import EXACT, known_columns
+from pyrqlite._plan.local_read import Columns, plain_columns
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
-from pyrqlite._sql.statement import Query, Statement
-from pyrqlite._sql.tokens import TokenKind
+from pyrqlite._sql.statement import Query
 from pyrqlite.errors import InterfaceError
 
+if TYPE_CHECKING:
+    import apsw  # it is large, so it is imported when a file is read
+
 T = TypeVar("T")
-Columns = list[tuple[str, str]]
 
 _MOST_SECONDS = 0.05
 _PAUSE_SECONDS = 0.05
@@ -87,7 +85,7 @@ class NodeFile:
         # The columns of the queries that the file can answer; None for the others.
         self.columns: dict[str, Columns | None] = {}
         self._slow_until: dict[str, float] = {}
-        self._connection: sqlite3.Connection | None = None
+        self._connection: apsw.Connection | None = None
         self._identity: tuple[int, ...] = ()
         self._schema: Schema | None = None
         self._accesses: list[tuple[Any, ...]] = []
@@ -119,14 +117,14 @@ class NodeFile:
 
     def _read(
         self,
-        connection: sqlite3.Connection,
+        connection: apsw.Connection,
         query: Query,
         columns: Columns,
         known: Known,
         access: Access | None,
     ) -> FileRows | None:
         if self._seen.time < known.time or self._seen.database != known.database:
-            self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).fetchone())
+            self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).get)
             if self._seen.time < known.time or self._seen.database != known.database:
                 return None
         if self.columns.get(query.original.text) is not columns:
@@ -136,7 +134,7 @@ class NodeFile:
         return self._read_in(connection, query, columns, access)
 
     def _read_in(
-        self, connection: sqlite3.Connection, query: Query, columns: Columns, access: Access
+        self, connection: apsw.Connection, query: Query, columns: Columns, access: Access
     ) -> FileRows:
         """Return the rows and what they depend on, from one snapshot.
 
@@ -157,7 +155,7 @@ class NodeFile:
         return self._run(
             lambda connection: (
                 self.generation,
-                int(connection.execute("PRAGMA data_version").fetchone()[0]),
+                int(connection.execute("PRAGMA data_version").get),
             ),
             opens=True,
         )
@@ -173,6 +171,8 @@ class NodeFile:
 
         After any error the file is closed, and not opened again for 50 ms.
         """
+        import apsw
+
         with self._lock:
             try:
                 if self._connection is None:
@@ -183,7 +183,7 @@ class NodeFile:
                 result = work(self._connection, *arguments)
                 if self._files() != self._identity:
                     raise OSError("the node was restarted")
-            except (sqlite3.Error, OSError):  # the InterfaceError of check_access is one
+            except (apsw.Error, OSError, InterfaceError, UnicodeError):
                 self.close()
                 self._retry_at = monotonic() + _PAUSE_SECONDS
                 return None
@@ -193,27 +193,21 @@ class NodeFile:
             return result
 
     def _open(self) -> None:
+        import apsw
+
         check_access(self.path)
         self._identity = self._files()
         os.stat(f"{self.path}-wal")
-        self._connection = connection = sqlite3.connect(
-            f"file:{_quoted(self.path)}?mode=ro",
-            timeout=0,
-            isolation_level=None,
-            check_same_thread=False,
-            uri=True,
-        )
+        self._connection = connection = apsw.Connection(self.path, apsw.SQLITE_OPEN_READONLY)
         self.generation += 1
         connection.execute("PRAGMA query_only = 1")
-        # This is `lambda: monotonic() > self._until` without Python code, in which sqlite3 would swallow a Ctrl-C.
-        is_late = map(gt, iter(monotonic, None), map(attrgetter("_until"), repeat(self)))
-        connection.set_progress_handler(is_late.__next__, _STEPS)
+        connection.set_progress_handler(lambda: monotonic() > self._until, _STEPS)
         # It is called when SQLite compiles a statement, as it does again after the schema has changed.
         connection.set_authorizer(self._note_access)
 
     def _note_access(self, *access: Any) -> int:
         self._accesses.append(access)
-        return sqlite3.SQLITE_OK
+        return 0  # SQLITE_OK
 
     def _files(self) -> tuple[int, ...]:
         file, index = os.stat(self._paths[0]), os.stat(self._paths[1])
@@ -228,13 +222,12 @@ class NodeFile:
                 self.generation += 1
                 connection.close()
 
-    def _rows(self, connection: sqlite3.Connection, query: Query) -> Rows:
+    def _rows(self, connection: apsw.Connection, query: Query) -> Rows:
         self._accesses.clear()
         statement = query.original
-        values = _by_names(query) if statement.placeholders.has_names else query.values
         try:
-            rows = connection.execute(statement.text, values).fetchall()
-        except sqlite3.OperationalError:
+            rows = connection.execute(statement.text, query.values).fetchall()
+        except Exception:
             now = monotonic()
             if now > self._until:
                 self._slow_until = {text: at for text, at in self._slow_until.items() if at > now}
@@ -244,17 +237,17 @@ class NodeFile:
             self._check_schema(connection)
         return rows
 
-    def _check_schema(self, connection: sqlite3.Connection) -> None:
-        [version] = connection.execute("PRAGMA schema_version").fetchone()
+    def _check_schema(self, connection: apsw.Connection) -> None:
+        version = connection.execute("PRAGMA schema_version").get
         if self._schema is None or self._schema.version != version:
             raise OSError("the schema has changed, and perhaps the columns of the query")
 
-    def _find_columns(self, connection: sqlite3.Connection, query: Query) -> Columns | None:
+    def _find_columns(self, connection: apsw.Connection, query: Query) -> Columns | None:
         if monotonic() < self._slow_until.get(query.original.text, 0.0):
             return None
         if self._schema is None:
             connection.execute("BEGIN")
-            texts = [connection.execute(text).fetchone()[0] for text in SCHEMA_QUERIES]
+            texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
             connection.execute("COMMIT")
             self._schema = schema_from_rows(texts)
         self._check_schema(connection)  # a table or an index that was missing may be there now
@@ -262,67 +255,29 @@ class NodeFile:
             return self.columns[query.original.text]
         if len(self.columns) >= _MOST_PLANS:
             self.columns = {}
-        columns = _plain_columns(query.original, self._schema)
+        columns = plain_columns(query.original, self._schema)
         if columns is not None and not self._uses_indexes(connection, query, self._schema):
             columns = None
         self.columns[query.original.text] = columns
         return columns
 
-    def _uses_indexes(self, connection: sqlite3.Connection, query: Query, schema: Schema) -> bool:
+    def _uses_indexes(self, connection: apsw.Connection, query: Query, schema: Schema) -> bool:
         """Return whether a query only reads ordinary tables, by their indexes, and calls no function."""
+        import apsw
+
         self._accesses.clear()
-        names = query.original.placeholders.names
-        if any(names) and len({*names} - {None}) != len(names):
-            return False  # neither a sequence nor a mapping fits in all versions of Python
-        values = _by_names(query) if any(names) else query.values
+        explain = f"EXPLAIN QUERY PLAN {query.original.text}"
         try:
-            plan = connection.execute(f"EXPLAIN QUERY PLAN {query.original.text}", values)
-        except sqlite3.Error as error:
-            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_ERROR:
-                return False  # the server has to say what is wrong with it
-            raise
-        tables = {access[1] for access in self._accesses if access[0] == sqlite3.SQLITE_READ}
+            # A cached statement is not compiled again, so its accesses would be missing.
+            plan = connection.execute(explain, query.values, can_cache=False).fetchall()
+        except apsw.SQLError:
+            return False  # the server has to say what is wrong with it
+        tables = {access[1] for access in self._accesses if access[0] == apsw.SQLITE_READ}
         return (
-            not any(step[3].startswith("SCAN") for step in plan.fetchall())
-            and {access[0] for access in self._accesses} <= _READS
+            not any(str(detail).startswith("SCAN") for *_, detail in plan)
+            and {access[0] for access in self._accesses} <= {apsw.SQLITE_SELECT, apsw.SQLITE_READ}
             and all(_is_ordinary(schema, name) for name in tables)
         )
-
-
-_READS = {sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ}
-
-
-def _by_names(query: Query) -> dict[Any, Any]:
-    """Return the values of named placeholders. For a sequence Python 3.12 warns, and 3.14 raises an error."""
-    return dict(zip(query.original.placeholders.names, query.values, strict=True))
-
-
-def _plain_columns(statement: Statement, schema: Schema) -> Columns | None:
-    """Return the columns of a query if all are columns of tables, or constants."""
-    # These make texts of REALs, as functions do. So does the comparison of a REAL with a TEXT column.
-    if statement.locks or any(
-        token.text == "||"
-        or token.keyword == "CAST"
-        or (token.kind is TokenKind.NUMBER and not token.text.isdecimal())
-        for token in statement.tokens
-    ):
-        return None
-    found = known_columns(statement, schema)
-    if found is None:
-        return _all_columns(statement, schema)
-    return None if EXACT in found.packings else found.described
-
-
-def _all_columns(statement: Statement, schema: Schema) -> Columns | None:
-    """Return the columns of `SELECT * FROM table WHERE ...`, None for anything else."""
-    where, tokens = statement.find("WHERE"), statement.tokens
-    if where is None or statement.is_compound:
-        return None
-    source = [token for token in tokens[:where] if token.keyword != "AS"]
-    table = schema.table(tokens[3].name) if 4 <= len(source) <= 5 else None
-    if table is None or [token.text.upper() for token in source[:3]] != ["SELECT", "*", "FROM"]:
-        return None
-    return [(column.name, column.declared_type.lower()) for column in table.columns]
 
 
 def _is_ordinary(schema: Schema, name: str) -> bool:
@@ -334,17 +289,13 @@ def _is_ordinary(schema: Schema, name: str) -> bool:
     )
 
 
-def _execute(connection: sqlite3.Connection, item: Item) -> list[Any]:
+def _execute(connection: apsw.Connection, item: Item) -> list[Any]:
     text, *values = [item] if isinstance(item, str) else item
     return connection.execute(text, values).fetchall()
 
 
 def _result(values: list[list[Any]]) -> Result:
     return Result([], [], values, None, 0, None)
-
-
-def _quoted(path: str) -> str:
-    return path.replace("%", "%25").replace("?", "%3f").replace("#", "%23")
 
 
 def check_access(path: str) -> None:
