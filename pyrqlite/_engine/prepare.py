@@ -18,7 +18,7 @@ from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze,
 from pyrqlite._plan.determinism.stored_times import replace_stored_now
 from pyrqlite._plan.determinism.warnings import Cause, write_causes
 from pyrqlite._plan.returning import view_returned
-from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored, checked
+from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transport.io import Flow
@@ -31,25 +31,21 @@ Rows = Sequence[Sequence[Value]]
 
 def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[Value]:
     """Return a copy of the parameters as SQLite's values. No later step calls an adapter again."""
-    return [checked(value, adapt) for value in statement.placeholders.arrange(parameters)]
+    return _adapt(statement.placeholders.arrange(parameters))
 
 
 def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
     """Adapt each row before the next one is made: a generator may reuse its dict, or a buffer in it."""
-    arrange, is_plain = statement.placeholders.arrange, AS_THEY_ARE.issuperset
-    arranged: Iterable[Sequence[Any]]
     if type(rows) is list:  # it is complete, and one look at all rows is much faster
-        arranged = statement.placeholders.arrange_all(rows)
-        if is_plain(map(type, chain.from_iterable(arranged))):
+        arranged: Sequence[Any] = statement.placeholders.arrange_all(rows)
+        if AS_THEY_ARE.issuperset(map(type, chain.from_iterable(arranged))):
             return list(map(tuple, arranged))
-    else:
-        arranged = map(arrange, rows)
-    return [
-        tuple(row)
-        if is_plain(map(type, row))
-        else [value if type(value) in AS_THEY_ARE else adapt(value) for value in row]
-        for row in arranged
-    ]
+        return list(map(_adapt, arranged))
+    return list(map(_adapt, map(statement.placeholders.arrange, rows)))
+
+
+def _adapt(values: Sequence[Any]) -> Sequence[Value]:
+    return [value if type(value) in AS_THEY_ARE else adapt(value) for value in values]
 
 
 @dataclass(slots=True)

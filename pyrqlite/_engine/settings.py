@@ -117,7 +117,7 @@ def _is_true(session: Session, sql: str) -> Flow[bool]:
     if session.transaction is None:
         found = yield from read_plain(session, Query(query, query, ()), options)
     else:
-        found = yield from execute_in(session, session.transaction, query, None, options)
+        found = yield from execute_in(session, session.transaction, query, [()], options)
     return bool(found.rows[0][0])
 
 
