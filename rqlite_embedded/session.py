@@ -204,7 +204,7 @@ class Session:
                 if statement.args or self.is_limited:
                     _demand_arguments(plan, statement, offset, len(statement.args))
                 change = self._step_once(plan, bind(plan, statement, offset))
-                if len(plan.tail) > _LONG_TAIL and not statement.args:
+                if len(plan.tail) > _LONG_TAIL and not (statement.args or plan.returning):
                     change = self._run_script(plan.tail)
                     break
         return change

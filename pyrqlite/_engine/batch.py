@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from pyrqlite._engine.prepare import Prepared, Rows
-from pyrqlite._engine.returning import check_understood, with_blank
+from pyrqlite._engine.returning import returned, returning_text
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._plan import bulk_insert
-from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
+from pyrqlite._plan.returning import PackedReturning, makes_rowid
 from pyrqlite._plan.row_keys import UnkeyedInsert, with_key
-from pyrqlite._protocol.messages import Item, Result, decode_rows, item
+from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import NotSupportedError
 
 
 @dataclass(slots=True)
@@ -25,14 +24,18 @@ class Batch:
     items: list[Item]
     counts_rows: bool = True  # for DDL the server repeats the count of an earlier write
     makes_rowid: bool = False  # if not, the server repeats the rowid of an earlier write
-    returns_rows: bool = False
-    packed: PackedReturning | None = None  # how to unpack these rows; None if they are plain
+    packed: PackedReturning | None = None  # how to unpack the rows of its RETURNING
+
+    @property
+    def returns_rows(self) -> bool:
+        """Whether its result has rows."""
+        return self.packed is not None
 
     def outcome(self, results: Sequence[Result]) -> Outcome:
         """Return what the results of the items mean, or raise the error of the first that failed."""
         count = sum([result.check().rows_affected for result in results])
-        if self.returns_rows:
-            return _returned(results[0], self.packed)
+        if self.packed is not None:
+            return returned(results[0], self.packed)
         if not self.counts_rows:
             return Outcome()
         lastrowid = (results[-1].last_insert_id or 0) if self.makes_rowid and count else None
@@ -52,11 +55,9 @@ def make_batch(
             items or _listed_items(session, _with_next_key(prepared.frozen, unkeyed), prepared.rows)
         )
     statement = _with_next_key(prepared.statement, unkeyed)
-    if prepared.completed.has_returning and not options.queue:
-        text, packed = yield from _returning_text(
-            session, replace(prepared, statement=statement), options
-        )
-        return Batch([item(text, prepared.values)], returns_rows=True, packed=packed)
+    if prepared.completed.has_returning and not (options.queue or session.is_pipelined):
+        text, packed = yield from returning_text(session, statement, prepared.schema)
+        return Batch([item(text, prepared.values)], packed=packed)
     return Batch(
         [item(statement.text, prepared.values)],
         counts_rows=statement.kind is StatementKind.WRITE,
@@ -100,36 +101,3 @@ def _listed_items(session: Session, statement: Statement, rows: Rows) -> list[It
         if size > limit:
             raise bulk_insert.too_large(limit)
     return items
-
-
-def _returning_text(
-    session: Session, prepared: Prepared, options: CallOptions
-) -> Flow[tuple[str, PackedReturning | None]]:
-    """Return the text to send for a statement with RETURNING, and how to unpack its rows; None if they are plain.
-
-    Raises NotSupportedError if the server would lose the rows.
-    """
-    statement, schema = prepared.statement, prepared.schema
-    packed = pack_returning(statement, schema)
-    if packed is None:
-        text = with_blank(statement)
-    elif session.database.capabilities.has_exact_json_reals:
-        text = packed.text
-    else:
-        text = packed.text_with_long_reals
-    yield from check_understood(session, prepared, text, options)
-    return text, packed
-
-
-def _returned(result: Result, packed: PackedReturning | None) -> Outcome:
-    """Return the rows of a RETURNING."""
-    if result.columns is None:
-        raise NotSupportedError(
-            "the statement was applied, but this server does not show the rows of its RETURNING: "
-            "read them by a SELECT"
-        )
-    if packed is None:
-        columns = list(zip(result.columns, result.types, strict=True))
-        return Outcome(columns, decode_rows(result), len(result.values))
-    rows, lastrowid = packed.rows(result.values)
-    return Outcome(list(packed.columns), rows, len(rows), lastrowid)

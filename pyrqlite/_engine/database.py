@@ -88,8 +88,6 @@ class Database:
         self.cluster = Cluster(options)
         # The number of columns of queries that do not tell it by their text.
         self.widths: Cache[str, int] = Cache(2048)
-        # Why the server's parser refuses statements with RETURNING; empty if it does not.
-        self.parser_refusals: Cache[str, str] = Cache(2048)
         self.schema_cache = SchemaCache()
         self.clock = Clock()
         self.local = None if options.local is None else FileFreshness(options.local)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pyrqlite._engine.send_write import lacks_version_table, retry_missing_table
 from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
+from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._transport.io import Flow
@@ -28,6 +30,10 @@ class DryRun(NamedTuple):
 
 def dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     """Run `items` on the leader, and roll them back."""
+    return retry_missing_table(session, VERSIONS, lambda: _dry_run(session, items))
+
+
+def _dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     # The last statement fails whenever it is run.
     abort = item("SELECT json_extract('{}', ?)", [_ABORT])
     lead = [TAKE_LOCK, CLOCK, _KEEP_IN_MEMORY]
@@ -44,4 +50,6 @@ def dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     if len(results) <= len(lead):
         results[-1].check()
     own = results[len(lead) : -1] if is_complete else results[len(lead) :]
+    for result in filter(lacks_version_table, own):  # a write with RETURNING needs it
+        result.check()
     return DryRun(session.database.clock.read(results[1]), own)

@@ -107,8 +107,6 @@ def avoid_reserved_keys(
     if insert is None or insert.table.autoincrement or insert.has_keys(rows):
         return unchanged
     # A subquery finds the key of a single row, which saves the request for a reservation.
-    if len(insert.numbers) == 1 and (
-        session.database.capabilities.has_returning_with_subqueries or not statement.has_returning
-    ):
+    if len(insert.numbers) == 1:
         return KeyedRows(insert.unkeyed, rows, unkeyed=insert)
     return (yield from give_keys(session, insert, rows)) or unchanged

@@ -10,14 +10,13 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import Any
 
-from pyrqlite._engine.schema import current_schema, learn_columns
+from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Session
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.defaults import complete
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, freeze_rows
 from pyrqlite._plan.determinism.stored_times import replace_stored_now
 from pyrqlite._plan.determinism.warnings import Cause, write_causes
-from pyrqlite._plan.returning import view_returned
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
@@ -82,16 +81,12 @@ def prepare(
 
     There has to be a row. With `constant` the clocks of queries are replaced too.
     """
-    if statement.kind is StatementKind.WRITE:
-        if schema is None:
-            schema = yield from current_schema(session)
-        if schema is not None and statement.has_returning:
-            view = view_returned(statement, schema)
-            if view is not None:
-                yield from learn_columns(session, schema, view)
+    if statement.kind is StatementKind.WRITE and schema is None:
+        schema = yield from current_schema(session)
     frozen = completed = statement
     given = rows
-    if options.freeze:
+    # The server does not replace clocks in a write with RETURNING: its parser never sees it.
+    if options.freeze or statement.has_returning:
         completed, calls = _complete(session, statement, schema)
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
         is_read = statement.kind is StatementKind.READ and not constant

@@ -1,86 +1,69 @@
-"""The check before a RETURNING: the server shows its rows only if its own parser understands the statement."""
+"""Writes with RETURNING: the text to send, and the rows in its result."""
 
 from __future__ import annotations
 
-from pyrqlite._cluster.send import send_request
+from typing import NoReturn
+
 from pyrqlite._engine.dry_run import dry_run
-from pyrqlite._engine.prepare import Prepared
-from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._protocol.messages import dumps, item, parse_answer
+from pyrqlite._engine.schema import current_schema, learn_columns
+from pyrqlite._engine.session import Outcome, Session
+from pyrqlite._plan.returning import PackedReturning, pack_returning, view_returned
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.messages import Result, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._transport.io import Flow, Request, RequestKind
-from pyrqlite.errors import NotSupportedError, OperationalError
-
-# The server understands LIKE with ESCAPE, but cannot write it out again, as only this request asks it to.
-_NOT_WRITTEN = ".String(): invalid op"
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import NotSupportedError
 
 
-def with_blank(statement: Statement) -> str:
-    """Return the statement's text with a blank after RETURNING: without it the server overlooks the clause."""
-    assert statement.returning is not None
-    end = statement.tokens[statement.returning].end
-    return f"{statement.text[:end]} {statement.text[end:].lstrip()}"
+def returning_text(
+    session: Session, statement: Statement, schema: Schema | None
+) -> Flow[tuple[str, PackedReturning]]:
+    """Return the text to send for a write with RETURNING, and how to unpack its rows.
 
-
-def check_understood(
-    session: Session, prepared: Prepared, text: str, options: CallOptions
-) -> Flow[None]:
-    """Raise NotSupportedError if the server would lose the rows of a RETURNING. Nothing is applied.
-
-    `text` is the statement as it is sent, with clocks frozen. The server is asked once for each, since its
-    parser does not care for other constants.
+    Raises ProgrammingError for bad syntax or a missing table, and NotSupportedError if values would not be exact.
     """
-    statement, refusals = prepared.completed, session.database.parser_refusals
-    refusal = refusals.get(statement.text)
-    if refusal is None:
-        if session.database.capabilities.has_parser_endpoint:
-            refusal = yield from _send_to_parser(session, text, options)
-        else:
-            refusal = yield from _explain(session, prepared, text)
-        if refusal is not None:
-            refusals.put(statement.text, refusal)
-    if refusal:
+    write = statement.tree
+    if not isinstance(write, tree.Write):
+        return (yield from _refuse(session, statement))
+    name = write.target.name
+    if _is_missing(name, schema):  # another program may just have created it
+        session.database.expire_schema()
+        schema = yield from current_schema(session)
+        if _is_missing(name, schema):
+            written = ".".join(part.text for part in name.walk(tree.Name))
+            raise statement_error(f"no such table: {written}")
+    if schema is not None and (view := view_returned(statement, schema)):
+        yield from learn_columns(session, schema, view)
+    packed = pack_returning(statement, schema)
+    is_exact = session.database.capabilities.has_exact_json_reals
+    return packed.text if is_exact else packed.text_with_long_reals, packed
+
+
+def returned(result: Result, packed: PackedReturning) -> Outcome:
+    """Return the rows of a RETURNING. Raises NotSupportedError if the result lacks them."""
+    if result.columns is None:
         raise NotSupportedError(
-            f"the server would apply this statement and lose the rows of its RETURNING, since its parser "
-            f"does not understand it ({refusal}): nothing was sent; write it in simpler syntax, or read the "
-            "rows by a SELECT"
+            "the statement was applied, but this server does not show the rows of its RETURNING: "
+            "read them by a SELECT"
         )
+    rows, lastrowid = packed.rows(result.values)
+    return Outcome(list(packed.columns), rows, len(rows), lastrowid)
 
 
-def _explain(session: Session, prepared: Prepared, text: str) -> Flow[str | None]:
-    """Ask an old server: it shows the rows of an EXPLAIN of a write only if it finds a RETURNING there.
+def _is_missing(name: tree.ObjectName, schema: Schema | None) -> bool:
+    return not (schema is None or name.folded in schema.tables or name.folded in schema.views)
 
-    Returns None if that cannot be told, since SQLite refuses the statement or the user may not read.
-    """
-    if prepared.schema is None:
-        return None
-    transaction = session.transaction
-    earlier = (
-        transaction.history.items
-        if transaction is not None and transaction.history.changes_schema
-        else ()
+
+def _refuse(session: Session, statement: Statement) -> Flow[NoReturn]:
+    """Raise the error for syntax that the grammar does not know: SQLite's, if it has one."""
+    explain = item(f"EXPLAIN {statement.text}", [None] * statement.placeholders.count)
+    [result] = (yield from dry_run(session, [explain])).results
+    # What is missing may be in an open transaction.
+    if not (result.error or "").startswith("no such "):
+        result.check()
+    raise NotSupportedError(
+        "the driver cannot parse this statement, so the values of its RETURNING would not be exact: "
+        "nothing was applied; nest it less deeply, or read the rows by a SELECT"
     )
-    found = yield from dry_run(session, [*earlier, item(f"EXPLAIN {text}", prepared.values)])
-    result = found.results[-1]
-    if result.error is not None:
-        return None
-    if result.columns:
-        return ""
-    if session.database.capabilities.has_returning_with_subqueries:
-        return "rqlite 9.4 understands more"
-    return "subqueries, and upserts that make a key, need rqlite 8.43 or later"
-
-
-def _send_to_parser(session: Session, text: str, options: CallOptions) -> Flow[str]:
-    parameters = {"norwrandom": True, "norwtime": True}
-    request = Request(
-        "POST", "/db/sql", dumps([text]), RequestKind.ADMIN, options.timeout, parameters
-    )
-    try:
-        answer = yield from send_request(session.cluster, request)
-    except OperationalError as error:
-        if error.http_status in (401, 404) or _NOT_WRITTEN in str(error):
-            return ""
-        raise
-    results = parse_answer(answer.body).results
-    return (results[0].error or "") if results else ""

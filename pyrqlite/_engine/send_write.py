@@ -229,7 +229,8 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
             raise NewerError
         if any(versions.is_held(result.error) for result in others):
             raise _HeldError
-        error = first_error(others)
+        # A write with RETURNING names the version table too.
+        error = first_error([*others, *filter(lacks_version_table, results)])
         if isinstance(error, ProgrammingError):
             raise _MissingTableError(error)
         if error is not None:
@@ -297,6 +298,11 @@ def _create_write_tables(session: Session) -> Flow[None]:
         tables.append(ROW_KEYS)
     yield from _create_tables(session, tables)
     session.database.has_idempotency_table = session.options.exactly_once
+
+
+def lacks_version_table(result: Result) -> bool:
+    """Return whether a statement has failed because the version table is missing."""
+    return result.error == f"no such table: {VERSIONS}"
 
 
 def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow[T]]) -> Flow[T]:

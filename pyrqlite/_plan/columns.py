@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from pyrqlite._sql.identifiers import ends_operand, fold, is_name, quote_name
-from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
-from pyrqlite._sql.select import cores, split_commas
-from pyrqlite._sql.statement import Statement, at_depth_zero, cached, closing
-from pyrqlite._sql.tokens import Token, TokenKind
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import Schema, Table, cached_by_schema
+from pyrqlite._sql.statement import Statement, cached
 
 # SQL for a value inside a JSON array; `{0}` is the value.
 #
@@ -42,8 +41,7 @@ _LONG_REAL = (
 _VERSION_QUERY = "SELECT schema_version FROM pragma_schema_version"
 SCHEMA_VERSION = f"({_VERSION_QUERY})"
 # Of SQLite, in a result and as arguments of a function. The version of the schema is one more.
-_MAX_COLUMNS, _MAX_ARGUMENTS = 2000, 100
-_AFTER_FROM = frozenset({"WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT"})
+_MAX_COLUMNS, MAX_ARGUMENTS = 2000, 100
 
 
 def with_long_reals(packing: str) -> str:
@@ -52,70 +50,52 @@ def with_long_reals(packing: str) -> str:
 
 
 class ResultColumns(NamedTuple):
-    """Names and declared types of a result's columns, and for each the SQL that packs its values.
+    """What the driver knows of a result before it sends the query."""
 
-    They are right as long as the schema has this version; None if they do not depend on it. `by_key` is the form of
-    a query for a row by its key; None for other queries.
-    """
-
-    described: list[tuple[str, str]]
-    packings: tuple[str, ...]
-    schema_version: int | None
-    by_key: ByKey | None
+    described: list[tuple[str, str]]  # names and declared types
+    packings: tuple[str, ...]  # for each column, the SQL that packs a value
+    schema_version: int | None  # for which this holds; None if it holds for all
+    by_key: ByKey | None  # the faster form, if the query finds a row by its key
 
 
 class ByKey(NamedTuple):
     """A query that returns the version of the schema, then a JSON array for each row.
 
     The server takes less time for it than for one array for each column, if there are only a few rows.
-    `head` stands in place of the text before `start`, where the FROM clause begins.
     """
 
-    head: str
-    start: int
-    tail: str = ""
+    head: str  # replaces the text before `start`
+    start: int  # where the FROM clause begins
+    tail: str = ""  # follows the text
 
     def query(self, text: str) -> str:
         """Return the form of a query with this text."""
         return f"{self.head}{text[self.start :]}{self.tail}"
 
 
-class _Item(NamedTuple):
-    """An item of a select list. `path` is the column that it shows, such as ("t", "a"); empty for an expression."""
+class _Output(NamedTuple):
+    """A column of a result."""
 
-    name: str
-    path: tuple[str, ...]
-    packing: str = EXACT
+    name: str  # unless it has an alias
+    declared_type: str  # in lower case; empty for an expression
+    packing: str  # the SQL that packs a value
+    column: str | None = None  # the column of a table that it shows
 
 
-@cached
 def count_columns(statement: Statement) -> int | None:
-    """Return the number of columns of a query, or None if a `*` hides it."""
-    tokens = statement.tokens
-    if statement.verb == "VALUES":
-        opening = statement.main + 1
-        if opening >= len(tokens) or tokens[opening].text != "(":
-            return None
-        return len(split_commas(tokens, opening + 1, closing(tokens, opening)))
-    items = _select_list(statement)
-    return None if any(_is_star(tokens[start:end]) for start, end in items) else len(items)
-
-
-def _select_list(statement: Statement) -> list[tuple[int, int]]:
-    [core, *_] = cores(statement.tokens, statement.main, len(statement.tokens))
-    return [] if core.items is None else split_commas(statement.tokens, *core.items)
-
-
-def _is_star(item: Sequence[Token]) -> bool:
-    return (
-        len(item) in (1, 3, 5) and item[-1].text == "*" and (len(item) == 1 or item[-2].text == ".")
-    )
+    """Return the number of columns of a query, or None if only the server can tell it."""
+    match statement.tree:
+        case tree.Query(cores=[tree.Values(rows), *_]):
+            return len(rows[0].items)
+        case tree.Query(cores=[tree.Select(columns=columns), *_]):
+            return None if any(isinstance(each, tree.Star) for each in columns) else len(columns)
+    return None
 
 
 @cached
 def shows_columns(statement: Statement) -> bool:
-    """Return whether `known_columns` needs the schema: an item of the select list is a column."""
-    return any(item.path for item in _items(statement) or ())
+    """Return whether `known_columns` needs the schema: an entry of the select list is a column."""
+    return any(isinstance(entry.value, tree.Reference) for entry in _select_list(statement.tree))
 
 
 @cached_by_schema
@@ -124,143 +104,108 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
 
     That is so for `*`, compound queries, and columns of anything but tables.
     """
-    items = _items(statement)
-    if not items or len(items) >= _MAX_COLUMNS:
+    entries = _select_list(statement.tree)
+    tables = _tables_read(statement.tree, schema) if shows_columns(statement) else []
+    if tables is None or not 0 < len(entries) < _MAX_COLUMNS:
         return None
-    tables = _tables_read(statement, schema) if shows_columns(statement) else {}
-    described, packings = [], []
-    for name, path, packing in items:
-        declared_type = ""
-        if path:
-            columns = [
-                column
-                for alias, table in tables.items()
-                if path[:-1] in ((), (alias,)) and (column := table.column(path[-1])) is not None
-            ]
-            if len(columns) != 1:
-                return None
-            [column] = columns
-            name = name or column.name
-            declared_type = column.declared_type.lower()
-            packing = _packing(column, tables.values())
-        described.append((name, declared_type))
-        packings.append(packing)
-    version = schema.version if tables else None
-    by_key = _by_key(statement, items, packings, [*tables.values()])
-    return ResultColumns(described, tuple(packings), version, by_key)
+    outputs, described = [], []
+    for entry in entries:
+        output = _output(entry, tables)
+        if output is None:
+            return None
+        outputs.append(output)
+        described.append((entry.alias.text if entry.alias else output.name, output.declared_type))
+    # If the query finds many rows in spite of the key, that form only takes longer.
+    is_by_key = len(tables) == 1 and tables[0][1].is_found_by_key(statement)
+    return ResultColumns(
+        described,
+        tuple(output.packing for output in outputs),
+        schema.version if tables else None,
+        _by_key(statement.tree, outputs) if is_by_key else None,
+    )
 
 
-def _by_key(
-    statement: Statement, items: Sequence[_Item], packings: Sequence[str], tables: Sequence[Table]
-) -> ByKey | None:
-    """Return the form of `SELECT columns FROM table WHERE key = value`, None for any other query."""
-    # If the condition is another one in spite of the key, there may be many rows, which only takes longer.
-    if len(tables) != 1 or not tables[0].is_found_by_key(statement):
-        return None
-    tokens = statement.tokens
-    [core] = cores(tokens, statement.main, len(tokens))
-    assert core.source is not None
-    # The other form has no aliases.
-    refused = {"group", "having", "window", "order", *(item.name.lower() for item in items)}
-    if (
-        core.items != (1, core.source)  # DISTINCT
-        or len(items) >= _MAX_ARGUMENTS
-        or not all(item.path for item in items)
-        or any(token.name.lower() in refused for token in tokens[core.source :])
-    ):
-        return None
-    values = [
-        packing.format(quote_name(item.path[-1]))
-        for item, packing in zip(items, packings, strict=True)
-    ]
-    # The version comes without a row, too: then the names may be old as well, and a column may be missing.
-    head = f"{_VERSION_QUERY} UNION ALL "
-    select, start = f"SELECT json_array({','.join(values)}) ", tokens[core.source].start
-    if statement.find("LIMIT") is None:
-        return ByKey(head + select, start)
-    return ByKey(f"{head}SELECT * FROM ({select}", start, ")")  # LIMIT must not count the version
+def _select_list(query: tree.Node) -> list[tree.ResultColumn]:
+    """Return the entries of a single SELECT without a `*`; none for any other query."""
+    if not isinstance(query, tree.Query) or query.select is None:
+        return []
+    entries = [each for each in query.select.columns if isinstance(each, tree.ResultColumn)]
+    return entries if len(entries) == len(query.select.columns) else []
 
 
-def _packing(column: Column, tables: Iterable[Table]) -> str:
-    if any(column is table.rowid_column for table in tables):
-        return PLAIN
-    # A column of any type can hold blobs, and SQLite takes some of them for JSON: x'00' for null.
-    return EXACT if column.generated else STORED
-
-
-@cached
-def _items(statement: Statement) -> list[_Item] | None:
-    """Return the select list of a simple SELECT, or None if an item is not named by text and schema alone."""
-    if statement.verb != "SELECT" or statement.is_compound:
+def _tables_read(query: tree.Node, schema: Schema) -> list[tuple[str, Table]] | None:
+    """Return the tables of FROM with their folded aliases; None if it has anything but ordinary tables."""
+    # A common table may hide a table of the same name.
+    if not isinstance(query, tree.Query) or query.select is None or query.with_:
         return None
     found = []
-    for start, end in _select_list(statement):
-        item = _item(statement, start, end) if start < end else None
-        if item is None:
+    for source in query.select.from_.sources if query.select.from_ else ():
+        if not isinstance(source.relation, tree.Table):
             return None
-        found.append(item)
-    return found
-
-
-def _item(statement: Statement, start: int, end: int) -> _Item | None:
-    tokens = statement.tokens
-    alias, stop = split_alias(tokens, start, end)
-    if _is_star(tokens[start:end]):
-        return None
-    if tokens[start].text == "(" and closing(tokens, start) == stop - 1:
-        return None  # SQLite may look through the parentheses for a name and a type
-    parts = tokens[start:stop:2]
-    if all(map(is_name, parts)) and all(dot.text == "." for dot in tokens[start + 1 : stop : 2]):
-        # Without an alias a column has the name that its table gives it.
-        return _Item(alias, tuple(fold(part.name) for part in parts[-2:]))
-    if stop > start + 1 and tokens[start + 1].text == ".":
-        return None
-    # SQLite names an expression by its text up to the next token, comments included.
-    after = tokens[end].start if end < len(tokens) else len(statement.text)
-    name = alias or statement.text[tokens[start].start : after].rstrip()
-    is_number = stop == start + 1 and tokens[start].kind is TokenKind.NUMBER
-    is_count = tokens[start].keyword == "COUNT" and closing(tokens, start) == stop - 1
-    if is_count:
-        return _Item(name, (), PLAIN)
-    return _Item(name, (), STORED if is_number else EXACT)
-
-
-def split_alias(tokens: Sequence[Token], start: int, end: int) -> tuple[str, int]:
-    """Return the alias of an item, or an empty text, and the index after the expression that it names."""
-    last = tokens[end - 1]
-    if end - start > 2 and tokens[end - 2].keyword == "AS":
-        return last.name, end - 2
-    if (
-        end - start > 1
-        and (is_name(last) or last.kind is TokenKind.STRING)
-        and tokens[end - 2].text != "."
-        and ends_operand(tokens[end - 2])
-    ):
-        return last.name, end - 1
-    return "", end
-
-
-def _tables_read(statement: Statement, schema: Schema) -> dict[str, Table]:
-    """Return the tables in the FROM clause by their aliases; nothing if there is anything but tables."""
-    tokens = statement.tokens
-    [core] = cores(tokens, statement.main, len(tokens))
-    found: dict[str, Table] = {}
-    if core.source is None or statement.main:  # a name may be one of the WITH clause
-        return found
-    for index, token in at_depth_zero(tokens, core.source):
-        if token.keyword in _AFTER_FROM:
-            break
-        if token.text != "," and token.keyword not in ("FROM", "JOIN"):
-            continue
-        name = index + 1
-        if name + 2 < len(tokens) and tokens[name + 1].text == ".":
-            name += 2
-        table = schema.table(tokens[name].name) if name < len(tokens) else None
+        name = source.relation.name
+        table = schema.tables.get(name.folded)
         if table is None or table.kind != "table":
-            return {}
-        alias = name + 1
-        if alias < len(tokens) and tokens[alias].keyword == "AS":
-            alias += 1
-        has_alias = alias < len(tokens) and is_name(tokens[alias])
-        found[fold(tokens[alias if has_alias else name].name)] = table
+            return None
+        found.append(((source.alias or name).folded, table))
     return found
+
+
+def _output(entry: tree.ResultColumn, tables: Sequence[tuple[str, Table]]) -> _Output | None:
+    """Return what an entry of the select list shows, or None if only the server can tell it."""
+    match entry.value:
+        case tree.Reference() as reference:
+            return _resolve(reference, tables)
+        case tree.Parentheses() | tree.Subquery():
+            return None  # SQLite looks inside for a name and a type
+        case tree.Call(function="count"):
+            return _Output(entry.label, "", PLAIN)
+        case tree.Literal(int() | float()):
+            return _Output(entry.label, "", STORED)
+    return _Output(entry.label, "", EXACT)
+
+
+def _resolve(reference: tree.Reference, tables: Sequence[tuple[str, Table]]) -> _Output | None:
+    """Return the column that a name means; None unless there is exactly one."""
+    candidates = [
+        (table, column)
+        for alias, table in tables
+        if reference.table is None or reference.table.folded == alias
+        if (column := table.column(reference.name.text)) is not None
+    ]
+    match candidates, reference:
+        case [(table, column)], tree.Reference(schema=None | tree.Name(folded="main")):
+            # A column of any type can hold blobs, and SQLite takes some of them for JSON: x'00' for null.
+            packing = EXACT if column.generated else STORED
+            if column is table.rowid_column:
+                packing = PLAIN
+            return _Output(column.name, column.declared_type.lower(), packing, column.name)
+        case [], tree.Reference(table=None, name=tree.Name(folded="true" | "false", quote="")):
+            return _Output(reference.name.text, "", EXACT)
+    return None
+
+
+def _by_key(query: tree.Node, outputs: Sequence[_Output]) -> ByKey | None:
+    """Return the form of `SELECT columns FROM table WHERE condition [LIMIT n]`; None for any other query."""
+    if not isinstance(query, tree.Query) or (select := query.select) is None:
+        return None
+    # The form has one column, without the aliases. So no clause may refer to the select list.
+    if select.is_distinct or select.group or select.having or select.windows or query.order:
+        return None
+    if select.from_ is None or select.where is None:
+        return None
+    aliases = {entry.alias.folded for entry in _select_list(query) if entry.alias}
+    if aliases and any(
+        reference.table is None and reference.name.folded in aliases
+        for reference in select.where.walk(tree.Reference)
+    ):
+        return None
+    values = [each.packing.format(quote_name(each.column)) for each in outputs if each.column]
+    if len(values) < len(outputs) or len(values) >= MAX_ARGUMENTS:
+        return None
+    # The version comes without a row, too: then the names may be old as well, and a column may be missing.
+    version = f"{_VERSION_QUERY} UNION ALL "
+    rows = f"SELECT json_array({','.join(values)}) "
+    if query.limit is None:
+        return ByKey(version + rows, select.from_.start)
+    # LIMIT must not count the version.
+    return ByKey(f"{version}SELECT * FROM ({rows}", select.from_.start, ")")

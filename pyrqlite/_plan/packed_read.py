@@ -2,7 +2,7 @@
 
 For a query Q of n columns the request holds
 
-    WITH _pyrqlite_q(c1, ..., cn) AS (Q LIMIT -1)
+    WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 LIMIT -1)
       SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
 
 where e() is one of the expressions of `columns.py`. If text and schema do not tell the names and declared types
@@ -11,19 +11,25 @@ column, the version of the schema):
 
     SELECT 1 FROM sqlite_schema LIMIT 0     a pooled connection with an old schema reloads it here
     Q LIMIT 0                               names and declared types
+
+SQLite hands the LIMIT of a simple query to a virtual table, which may give it a meaning: for sqlite-vec it is the
+number of neighbors. SQLite does not if a condition is left for itself to test. So if the driver adds a LIMIT, it
+also adds the condition 1.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any
 
 from pyrqlite._plan.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns, with_long_reals
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
+from pyrqlite._sql import tree
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite.errors import DataError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
@@ -137,16 +143,30 @@ class PackedRead:
 
 
 def names_query(statement: Statement, width: int | None) -> str:
-    """Return the query, changed to return no row: it shows names and declared types."""
-    if _ends_in_values(statement):
-        if statement.verb == "VALUES" or width is None:
-            return f"SELECT * FROM ({statement.text}) LIMIT 0"
-        # VALUES takes no LIMIT, so another SELECT has to follow it.
-        nulls = ",".join(["NULL"] * width)
-        return f"{statement.text} UNION ALL SELECT {nulls} WHERE 0 LIMIT 0"
-    limit = statement.find("LIMIT")
-    text = statement.text if limit is None else statement.text[: statement.tokens[limit].start]
-    return f"{text}\nLIMIT 0"
+    """Return a query with the same names and declared types; if its syntax is known, one without rows."""
+    query, text = statement.tree, statement.text
+    if not isinstance(query, tree.Query):
+        return text  # so an error is about what the user wrote
+    if query.limit is not None:
+        return f"{text[: query.limit.start]}LIMIT 0"
+    text = splice(text, _true_conditions(query))
+    if isinstance(query.cores[-1], tree.Select):
+        return f"{text} LIMIT 0"
+    # VALUES takes no LIMIT. A subquery changes names that occur twice, so another SELECT is better.
+    if isinstance(query.cores[0], tree.Values) or width is None:
+        return f"SELECT * FROM ({text}) LIMIT 0"
+    return f"{text} UNION ALL SELECT {','.join(['NULL'] * width)} WHERE 0 LIMIT 0"
+
+
+def _true_conditions(query: tree.Query) -> Iterator[Edit]:
+    """Yield edits that add the condition 1 to each SELECT, which keeps a LIMIT from virtual tables."""
+    for core in query.cores:
+        match core:
+            case tree.Select(where=tree.Expression() as where):
+                yield Edit(where.start, where.start, "1 AND (")
+                yield Edit(where.stop, where.stop, ")")
+            case tree.Select(from_=tree.From() as sources):
+                yield Edit(sources.stop, sources.stop, " WHERE 1")
 
 
 def columns_query(
@@ -170,23 +190,26 @@ def columns_query(
 
 def _co_routine(statement: Statement, width: int) -> str:
     """Return the query in a form that SQLite runs as it is: not flattened, with no affinity of columns."""
-    text = statement.text
-    if statement.is_compound:
+    query, text = statement.tree, statement.text
+    start = _start_of_compound(query)
+    if start is not None:
         # A compound's columns have the affinity of its SELECTs, but none with a SELECT of this kind.
         empty = ",".join(["CAST(NULL AS TEXT)"] * width)
-        start = statement.tokens[statement.main].start
         text = f"{text[:start]}SELECT {empty} WHERE 0 UNION ALL {text[start:]}"
-        if _ends_in_values(statement):
-            return f"SELECT * FROM ({text}) LIMIT -1"
-    return text if statement.find("LIMIT") is not None else f"{text}\nLIMIT -1"
+    if isinstance(query, tree.Query) and query.limit is not None:
+        return text
+    # Without a LIMIT, SQLite would compute a value anew for each use in its packing.
+    return f"SELECT * FROM ({text}) WHERE 1 LIMIT -1"
 
 
-def _ends_in_values(statement: Statement) -> bool:
-    last = statement.verb
-    for _, token in statement.top_level():
-        if token.keyword in ("SELECT", "VALUES"):
-            last = token.keyword
-    return last == "VALUES"
+def _start_of_compound(query: tree.Node) -> int | None:
+    """Return where the first part of a compound query or a VALUES begins; None for a single SELECT."""
+    match query:
+        case tree.Query(select=None):
+            return query.cores[0].start
+        case tree.Unknown() if query.has_keyword("union", "except", "intersect", "values"):
+            return 0
+    return None
 
 
 def unpack_columns(texts: Sequence[str], columns: Sequence[tuple[str, str]]) -> Rows:

@@ -1,23 +1,36 @@
-"""Packed RETURNING: each row is JSON, exact, which also holds the rowid of an inserted row."""
+"""Packed RETURNING: each row is JSON, exact, which also holds the rowid of an inserted row.
+
+    UPDATE t SET a = 1 RETURNING a, b
+
+is sent as one text of two statements, where e() is an expression of `columns.py`:
+
+    DELETE FROM _pyrqlite_versions WHERE 0 RETURNING 1;
+    UPDATE t SET a = 1 RETURNING json_array(e(a), e(b))
+
+rqlite returns the rows of a write only if its own parser finds a RETURNING, and that parser knows just a part of
+SQLite's syntax. But it reads only the first statement of a text, and the rows are those of the last one. So it
+never sees the user's statement, and can neither overlook nor rewrite it. The first statement changes nothing.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from pyrqlite._plan.columns import EXACT, split_alias, with_long_reals
+from pyrqlite._plan.columns import EXACT, MAX_ARGUMENTS, with_long_reals
+from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.packed_read import unpack_rows
+from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Rows
-from pyrqlite._sql.dml import parse_insert, target
-from pyrqlite._sql.identifiers import fold, is_name, quote_name
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
-from pyrqlite._sql.select import split_commas
 from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import NotSupportedError
 
-_MOST_ARGUMENTS = 100  # of a function in SQLite
+PREAMBLE = f"DELETE FROM {VERSIONS} WHERE 0 RETURNING 1;"
 
 
 @dataclass(frozen=True)
@@ -26,6 +39,8 @@ class PackedReturning:
 
     # The statement before its RETURNING.
     head: str
+    # ORDER BY and LIMIT, which follow it.
+    tail: str
     # The SQL of each value. If `with_rowid`, the last one is the rowid.
     values: tuple[str, ...]
     # Names and declared types.
@@ -46,10 +61,10 @@ class PackedReturning:
         values = [packing.format(value) for value in self.values[: len(self.columns)]]
         values += self.values[len(self.columns) :]
         arrays = [
-            f"json_array({','.join(values[start : start + _MOST_ARGUMENTS])})"
-            for start in range(0, len(values), _MOST_ARGUMENTS)
+            f"json_array({','.join(values[start : start + MAX_ARGUMENTS])})"
+            for start in range(0, len(values), MAX_ARGUMENTS)
         ]
-        return f"{self.head}RETURNING {','.join(arrays)}"
+        return f"{PREAMBLE}{self.head}RETURNING {','.join(arrays)}{self.tail}"
 
     def rows(self, packed: Sequence[Sequence[str]]) -> tuple[Rows, int | None]:
         """Return the rows in the server's result, and the rowid of the last one."""
@@ -60,33 +75,34 @@ class PackedReturning:
         return [row[:-1] for row in rows], rows[-1][-1] if rows else None
 
 
-def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturning | None:
-    """Return how to pack a RETURNING; None if the statement will fail, for its syntax or a missing table.
+def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturning:
+    """Return how to pack the RETURNING of a write whose syntax is known.
 
-    Raises NotSupportedError for a `*` whose columns are not known.
+    Raises a DatabaseError for a `*` whose columns are not known.
     """
     if schema is not None:
         view = view_returned(statement, schema)
         table = written_table(statement, schema) if view is None else schema.derived.get(view)
         if table is not None:
             return _pack_cached(statement, schema, table)
-        if view is None:
-            return None
-    without_columns = Table(target(statement).table, "view", "", False, False, (), (), ())
-    return _pack(statement, schema, without_columns)
+    return _pack(statement, schema, None)
 
 
-def _pack(statement: Statement, schema: Schema | None, table: Table) -> PackedReturning | None:
-    assert statement.returning is not None
-    cells = _cells(statement, statement.returning + 1, table)
-    if not cells:
-        return None
+def _pack(statement: Statement, schema: Schema | None, table: Table | None) -> PackedReturning:
+    write = statement.tree
+    assert isinstance(write, tree.Write)
+    assert write.returning is not None
+    cells = [*_cells(statement, write.returning, table)]
     values = [cell.sql for cell in cells]
-    rowid = table.rowid_name if table.kind == "table" and makes_rowid(statement, schema) else None
-    if rowid is not None:
-        values.append(_qualify(table, rowid))
-    columns = tuple((cell.name, cell.declared) for cell in cells)
-    return PackedReturning(statement.without_returning, tuple(values), columns, rowid is not None)
+    if table and table.kind == "table" and table.rowid_name and makes_rowid(statement, schema):
+        values.append(_qualify(table, table.rowid_name))
+    return PackedReturning(
+        head=statement.text[: write.returning.start],
+        tail=statement.text[write.returning.stop :],
+        values=tuple(values),
+        columns=tuple((cell.name, cell.declared_type) for cell in cells),
+        with_rowid=len(values) > len(cells),
+    )
 
 
 _pack_cached = cached_by_schema(_pack)
@@ -94,79 +110,78 @@ _pack_cached = cached_by_schema(_pack)
 
 def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
     """Return the view or virtual table that a RETURNING shows. The schema lacks their columns."""
-    if statement.returning is None:
+    write = statement.tree
+    if not isinstance(write, tree.Write) or write.returning is None:
         return None
     table = written_table(statement, schema)
     if table is None:
-        return schema.view(target(statement).table)
+        return schema.views.get(write.target.name.folded)
     return None if table.kind == "table" else table
-
-
-def _qualify(table: Table, column: str) -> str:
-    # If the column is gone, this is an error; its name alone in quotes would be a text.
-    return f"{quote_name(table.name)}.{quote_name(column)}"
 
 
 def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the last rowid that the server reports after this statement is its own."""
-    insert = parse_insert(statement)
-    if insert is None or insert.updates:
+    insert = statement.tree
+    if not isinstance(insert, tree.Insert) or (insert.upserts and insert.has_update):
         return False
     table = written_table(statement, schema)
     if table is None:
-        return schema is None or schema.view(insert.table) is None
+        return schema is None or insert.target.name.folded not in schema.views
     return not table.without_rowid
 
 
 def makes_key(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. Others may change with VACUUM."""
-    table = written_table(statement, schema) if parse_insert(statement) else None
+    table = written_table(statement, schema) if isinstance(statement.tree, tree.Insert) else None
     return table is not None and table.rowid_column is not None
 
 
 class _Cell(NamedTuple):
+    """A column of a RETURNING."""
+
     name: str
-    declared: str
-    sql: str
+    declared_type: str  # in lower case; empty for an expression
+    sql: str  # its value, in a form that can be repeated
 
 
-def _cells(statement: Statement, start: int, table: Table) -> list[_Cell] | None:
-    """Return the items of the list at `start`, or None if one is empty."""
-    found: list[_Cell] = []
-    tokens = statement.tokens
-    for begin, end in split_commas(tokens, start, len(tokens)):
-        if end == begin + 1 and tokens[begin].text == "*":
-            if not table.columns:
-                raise NotSupportedError(
-                    f"the driver cannot read the columns of {table.name}, and needs them for exact values: "
-                    "nothing was sent; name the columns after RETURNING"
-                )
-            found += [_column_cell(table, column) for column in table.columns if column.hidden != 1]
-            continue
-        name, stop = split_alias(tokens, begin, end)
-        column = table.column_in(tokens[begin:stop], [fold(table.name)])
-        if stop == begin + 1 and column is None and table.is_rowid(tokens[begin].name):
-            # Quoted, since the server's parser does not take the bare word.
-            word = tokens[begin].name
-            found.append(_Cell(name or word, "integer", _qualify(table, word)))
-        elif column is not None:
-            found.append(_column_cell(table, column)._replace(name=name or column.name))
-        elif stop > begin:
-            # It is evaluated twice, with the same value: clocks and random numbers are frozen.
-            first, last = tokens[begin].start, tokens[stop - 1].end
-            sql = f"({statement.numbered(first, last)})"
-            is_qualified = stop == begin + 3 and tokens[begin + 1].text == "."
-            if (
-                not table.columns
-                and (stop == begin + 1 or is_qualified)
-                and is_name(tokens[stop - 1])
-            ):
-                name = name or tokens[stop - 1].name
-            found.append(_Cell(name or statement.text[first:last], "", sql))
+def _cells(statement: Statement, clause: tree.Returning, table: Table | None) -> Iterator[_Cell]:
+    """Yield the columns of a RETURNING. `table` is None if its columns are not known."""
+    for entry in clause.columns:
+        if isinstance(entry, tree.ResultColumn):
+            cell = _cell(statement, entry, table)
+            yield cell._replace(name=entry.alias.text) if entry.alias else cell
+        elif entry.table is not None:
+            raise statement_error('RETURNING may not use "TABLE.*" wildcards')
+        elif table is None:
+            raise NotSupportedError(
+                "the driver cannot read the columns of this table, and needs them for exact values: "
+                "nothing was sent; name the columns after RETURNING"
+            )
         else:
-            return None
-    return found
+            yield from (_column_cell(table, each) for each in table.columns if each.hidden != 1)
+
+
+def _cell(statement: Statement, entry: tree.ResultColumn, table: Table | None) -> _Cell:
+    # Its packing evaluates it twice, with the same value: clocks and random numbers are frozen.
+    sql = f"({statement.numbered(entry.value.start, entry.value.stop)})"
+    value = tree.unwrap(entry.value)
+    if isinstance(value, tree.Reference) and value.schema is None:
+        name = value.name.text
+        if table is None:
+            return _Cell(name, "", sql)
+        if value.table is None or value.table.folded == fold(table.name):
+            is_rowid = table.is_rowid(name)
+            if column := table.rowid_column if is_rowid else table.column(name):
+                return _column_cell(table, column)
+            if is_rowid:
+                return _Cell("rowid", "integer", sql)
+    return _Cell(entry.label, "", sql)
 
 
 def _column_cell(table: Table, column: Column) -> _Cell:
     return _Cell(column.name, column.declared_type.lower(), _qualify(table, column.name))
+
+
+def _qualify(table: Table, column: str) -> str:
+    # If the column is gone, this is an error; its name alone in quotes would be a text.
+    return f"{quote_name(table.name)}.{quote_name(column)}"

@@ -40,10 +40,6 @@ class Capabilities:
     has_exact_json_reals: bool = field(init=False)
     # A node that does not know this level reads at the level weak.
     has_linearizable_reads: bool = field(init=False)
-    # The server shows the rows of a RETURNING only if its own parser understands the statement.
-    has_returning_with_subqueries: bool = field(init=False)
-    # `/db/sql` tells what the server's parser understands.
-    has_parser_endpoint: bool = field(init=False)
 
     _lock: Any = field(init=False, repr=False)
 
@@ -75,8 +71,6 @@ class Capabilities:
     def _derive(self) -> None:
         self.is_supported = not self._is_before(8, 31)
         self.has_linearizable_reads = not self._is_before(8, 32)
-        self.has_returning_with_subqueries = not self._is_before(8, 43)
-        self.has_parser_endpoint = not self._is_before(9, 4)
         # Only the header shows an old follower. rqlite has SQLite 3.53 since 10.0.1.
         has_new_sqlite = (self.sqlite_version or ()) >= (3, 53)
         self.has_exact_json_reals = has_new_sqlite and not self._is_before(10, 0, 1)

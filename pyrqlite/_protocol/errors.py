@@ -125,7 +125,6 @@ _PERMISSIONS = {
     "/db/execute": "execute",
     "/db/query": "query",
     "/db/request": "query execute",
-    "/db/sql": "query",
     "/db/backup": "backup",
     "/db/load": "load",
     "/boot": "load",

@@ -780,3 +780,7 @@ class Unknown(Node):
 
     reason: str  # in SQLite's words for a syntax error
     names: list[Name]  # each word or text in it, keywords too: it may use any of them
+
+    def has_keyword(self, *keywords: str) -> bool:
+        """Return whether one of these words, given in lower case, is in it without quotes."""
+        return any(name.folded in keywords and not name.quote for name in self.names)

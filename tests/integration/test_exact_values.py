@@ -13,11 +13,10 @@ from typing import Any
 
 import pytest
 
-from pyrqlite import Connection, NotSupportedError, SerializationError
+from pyrqlite import Connection, SerializationError
 from rqlite_embedded import EmbeddedServer
 from tests.integration.conftest import Connect
-from tests.rqlited import RqlitedNode
-from tests.servers import RunningServer, fresh
+from tests.servers import RunningServer
 
 VALUES = [
     *("2026-01-02", "12:30", "x'6869'", "a\0b", "é\ufffd😀", '["1",512]', b"\xff", b"", None, 2, -(2**63)),
@@ -94,19 +93,6 @@ def test_returning_of_wide_and_virtual_tables(connection: Connection) -> None:
         ("CREATE VIRTUAL TABLE words USING fts5(a, b)", ()),
         ("INSERT INTO words VALUES (?, ?) RETURNING *, 9e999", (b"\xff", 1.0)),
     )
-
-
-@pytest.mark.parametrize("autocommit", [True, False])
-def test_rows_of_returning_are_never_lost(
-    rqlited_node: RqlitedNode, connect: Connect, autocommit: bool
-) -> None:
-    fresh(rqlited_node.url)
-    connection = connect(rqlited_node.url, autocommit=autocommit)
-    connection.execute("CREATE TABLE t (a)")
-    with pytest.raises(NotSupportedError, match="nothing was sent"):
-        connection.execute("INSERT INTO t VALUES (1 IS DISTINCT FROM 2) RETURNING a")
-    connection.commit()
-    assert connection.execute("SELECT a FROM t").fetchall() == []
 
 
 def test_commit_sees_the_last_digit_change(

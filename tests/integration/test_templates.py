@@ -17,11 +17,7 @@ from tests.unit.sql.test_template import Interpolation, name, t
     [
         ("SELECT *", ""),
         ("DELETE", ""),
-        pytest.param(
-            "DELETE",
-            " RETURNING *",
-            marks=pytest.mark.since(9, 4, reason="older parsers know no backticks"),
-        ),
+        ("DELETE", " RETURNING *"),
     ],
 )
 def test_unknown_name_is_not_a_text(

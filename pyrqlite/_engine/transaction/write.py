@@ -226,7 +226,6 @@ def _predict_write(
     outcome = Outcome(rowcount=count, lastrowid=keys[-1] if keys else None)
     if prediction.returned is not None:
         packed = pack_returning(statement, schema)
-        assert packed is not None
         outcome.columns, outcome.rows = list(packed.columns), prediction.returned
     session.state.note(outcome)
     return outcome

@@ -22,10 +22,9 @@ from pyrqlite import (
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import Outcome, Session
-from pyrqlite._runner import run
 from pyrqlite._transport.io import AnswerLost
 from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Answering, Nodes, Reply, applied, options_of, results, session
+from tests.unit.nodes import Answering, Nodes, applied, options_of, results, session
 
 LOCAL = LocalNode(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)",
@@ -205,61 +204,6 @@ class TestValues:
         with pytest.raises(kind):
             nodes.play(flow)
         assert nodes.sent == []
-
-
-ROWS = applied({"columns": ["id"], "types": ["integer"], "values": [[1]]})
-
-
-class TestReturning:
-    def test_is_refused_where_the_rows_would_be_lost(self) -> None:
-        refused = results({"original": "x", "rewritten": "", "error": "1:9: expected"})
-        made = started()
-        nodes = Nodes(refused)
-        for _ in range(2):  # the second time from memory
-            with pytest.raises(NotSupportedError, match="1:9: expected"):
-                run(
-                    execute(
-                        made,
-                        "DELETE FROM t RETURNING id IS DISTINCT FROM 1",
-                        None,
-                        options_of(made),
-                    ),
-                    nodes.send,
-                )
-        assert len(nodes.sent) == 1
-        assert nodes.sent[0].request.kind.repeatable
-
-    def test_is_not_where_the_server_only_fails_to_write_the_statement_out(self) -> None:
-        panic = b"panic during SQL analysis: sql.BinaryExpr.String(): invalid op ESCAPE\n"
-        made = started()
-        nodes = Nodes(Reply(500, panic), ROWS)
-        sql = "DELETE FROM w WHERE a LIKE 'x' ESCAPE '/' RETURNING k"
-        with contextlib.suppress(InternalError, TypeError, ValueError):
-            run(execute(made, sql, None, options_of(made)), nodes.send)
-        assert [sent.request.target.partition("?")[0] for sent in nodes.sent] == [
-            "/db/sql",
-            "/db/execute",
-        ]
-
-    @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b'{"results":[1]}'])
-    def test_is_not_sent_where_the_question_has_no_answer(self, body: bytes) -> None:
-        made = started()
-        nodes = Nodes(Reply(200, body))
-        with pytest.raises(InternalError, match="not rqlite's"):
-            run(execute(made, "DELETE FROM u RETURNING a || 1", None, options_of(made)), nodes.send)
-        assert len(nodes.sent) == 1
-
-    def test_has_a_blank_after_it(self) -> None:
-        for text in ("RETURNING\nid", "RETURNING(id)", "returning\t id", "RETURNING/**/id"):
-            made = started()
-            nodes = Nodes(results({"original": "x", "rewritten": "x"}), ROWS)
-            # The canned rows may not fit the form that was asked for.
-            with contextlib.suppress(InternalError, TypeError, ValueError):
-                run(execute(made, f"DELETE FROM t {text}", None, options_of(made)), nodes.send)
-            sent = nodes.sent[-1].own_statements[0]
-            sql = sent if isinstance(sent, str) else sent[0]
-            assert "returning " in sql.lower()
-            assert "noparse" not in nodes.sent[-1].request.target
 
 
 class TestManyRows:

@@ -79,7 +79,48 @@ QUERIES = [
 
 @pytest.mark.parametrize("sql", QUERIES)
 def test_rows_names_and_types(sql: str) -> None:
+    compare(database(), sql)
+
+
+NEAREST = "SELECT rowid, distance FROM v WHERE e MATCH '[0]'"
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        f"{NEAREST} AND k = 2",
+        f"{NEAREST} AND k = 2 ORDER BY distance",
+        f"{NEAREST} ORDER BY distance LIMIT 2",
+        f"{NEAREST} AND k = 2 UNION ALL {NEAREST} AND k = 1",
+        f"{NEAREST} AND k = 2 UNION ALL VALUES (7, 7)",
+        f"WITH n AS ({NEAREST} AND k = 2) SELECT * FROM n",
+        f"WITH n AS ({NEAREST} LIMIT 2) SELECT * FROM n",
+        "SELECT * FROM nearest",
+        "SELECT a, distance FROM v JOIN t ON t.id = v.rowid WHERE e MATCH '[0]' AND k = 2",
+    ],
+)
+def test_virtual_table_gets_no_limit_of_the_driver(sql: str) -> None:
     connection = database()
+    connection.enable_load_extension(True)
+    connection.load_extension(pytest.importorskip("sqlite_vec").loadable_path())
+    connection.execute(
+        f"""
+        CREATE VIRTUAL TABLE v USING vec0(e float[1]);
+        INSERT INTO v (rowid, e) VALUES (1, '[3]'), (2, '[1]'), (3, '[2]');
+        CREATE VIEW nearest AS {NEAREST} AND k = 2;
+        """
+    )
+    compare(connection, sql)
+
+
+def test_each_value_is_computed_once() -> None:
+    connection, numbers = database(), iter(range(100))
+    connection.create_scalar_function("next", lambda *_: next(numbers))
+    (texts,) = connection.execute(columns_query(parse("SELECT next() FROM t"), (EXACT,)))
+    assert texts == ("[0,1,2,3,4]",)
+
+
+def compare(connection: apsw.Connection, sql: str) -> None:
     statement = parse(sql)
     info = apsw.ext.query_info(connection, statement.text)
     expected = connection.execute(statement.text).fetchall()
@@ -90,7 +131,7 @@ def test_rows_names_and_types(sql: str) -> None:
     assert connection.execute(names_query(statement, width)).fetchall() == []
     for packing in (EXACT, HEX):
         (texts,) = connection.execute(columns_query(statement, (packing,) * width))
-        assert unpacked(texts, width) == expected
+        assert repr(unpacked(texts, width)) == repr(expected)
 
 
 def unpacked(texts: tuple[Any, ...], width: int) -> list[tuple[Any, ...]]:
