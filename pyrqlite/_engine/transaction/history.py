@@ -82,7 +82,12 @@ class History:
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to apply, to validate or to roll back to."""
-        return not (self.writes or self.observations or self.savepoints or self._compacted)
+        return not (self.has_used_data or self.savepoints)
+
+    @property
+    def has_used_data(self) -> bool:
+        """Whether there is something to apply or to validate."""
+        return bool(self.writes or self.observations or self._compacted)
 
     # Steps
 

@@ -215,3 +215,17 @@ def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(*SABOTAGES[left_out])
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))
+
+
+VALUES = st.sampled_from([None, 0, 1, 1.0, "1", b"1", "", b"", "\udcff", 2**63 - 1, float("inf")])
+ROWS = st.lists(st.lists(VALUES, max_size=2).map(tuple), max_size=3)
+
+
+@examples(100)
+@given(ROWS, ROWS)
+def test_digests_are_equal_if_the_rows_are(rows: list[Any], others: list[Any]) -> None:
+    for again in (others, rows[::-1], rows * 3):
+        assert Digest.of(rows, is_ordered=True).matches(again) == (repr(rows) == repr(again))
+        assert Digest.of(rows).matches(again) == (
+            sorted(map(repr, rows)) == sorted(map(repr, again))
+        )

@@ -1,0 +1,252 @@
+"""Read inside a transaction.
+
+A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
+a dry run. The history records each result with the regions that it depends on. The commit validates them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from pyrqlite._engine.prepare import Prepared
+from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
+from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.steps import Observation, ObservedRows
+from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of_many
+from pyrqlite._plan.columns import HEX, with_long_reals
+from pyrqlite._plan.determinism.calls import calls_in
+from pyrqlite._plan.packed_read import columns_query, unpack_columns
+from pyrqlite._plan.regions import ANYTHING, Region
+from pyrqlite._protocol.messages import Result, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import sees_writes, shows_schema
+from pyrqlite._sql.statement import Query, Statement, cached
+from pyrqlite._transport.io import Flow, RequestKind
+from pyrqlite.errors import DatabaseError
+
+
+def read_in(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a query as part of a transaction."""
+    return _Read(session, transaction, prepared).run(options)
+
+
+class _Read:
+    """One query of a transaction."""
+
+    def __init__(self, session: Session, transaction: Transaction, prepared: Prepared) -> None:
+        self._session, self._transaction, self._prepared = session, transaction, prepared
+        self._history = transaction.history
+        self._query = Query(prepared.original, prepared.statement, prepared.values)
+        self._find_access = partial(access_of_many, prepared.completed, prepared.given)
+        self._access = self._find_access(prepared.schema)
+        # The query for the keys of the rows that it meets, if its condition does not name them.
+        self._key_items = [] if self._access.keys is None else [self._access.keys]
+        self._is_serializable = self._history.isolation is Isolation.SERIALIZABLE
+        # The commit validates it. FOR UPDATE prevents a lost update at READ COMMITTED too.
+        self._is_observed = self._is_serializable or prepared.original.locks
+
+    def run(self, options: CallOptions) -> Flow[Outcome]:
+        """Return its rows, and record them or its error."""
+        session, transaction, prepared = self._session, self._transaction, self._prepared
+        if prepared.original.locks:
+            # All readers of a table share these regions. Those of other rows need not wait.
+            shared = {Region.unspecified_rows(table) for table in self._access.tables}
+            yield from transaction.lock.acquire(self._access.read_set - shared)
+        snapshot = self._new_snapshot()
+        is_changed = False
+        try:
+            outcome = yield from self._without_writes(snapshot, options)
+            if outcome is None:
+                is_changed = True
+                outcome = yield from read_rows(
+                    session, self._query, transaction.run_after_writes, snapshot
+                )
+        except DatabaseError as error:
+            if self._is_observed and any(result.error for _, result in snapshot.answered):
+                observation = _answer_in(
+                    session, transaction, prepared, self._find_access, snapshot, is_changed
+                )
+                self._history.add_error(observation, error)
+            raise
+        if self._is_observed:
+            self._record(outcome, snapshot, is_changed)
+        return outcome
+
+    def _new_snapshot(self) -> Snapshot:
+        """Return what is read together with the query: the clock, then the keys."""
+        has_written = bool(self._history.writes)
+        needs_keys = self._is_observed or (self._key_items and has_written)
+        allows_local = (
+            self._is_serializable
+            and not has_written
+            and self._transaction.lock.holder is None  # else it must see the last holder's writes
+            and ANYTHING not in self._access.read_set
+        )
+        items = [versions.CLOCK, *self._key_items] if needs_keys else ()
+        return Snapshot(items, self._access if allows_local else None)
+
+    def _without_writes(self, snapshot: Snapshot, options: CallOptions) -> Flow[Outcome | None]:
+        """Return the rows of a plain read; None if that could miss a write of the transaction."""
+        history, access = self._history, self._access
+        if history.has_changed(access.read_set):
+            return None
+        try:
+            outcome = yield from _read_stored(
+                self._session, self._transaction, read, self._query, options, snapshot
+            )
+        except DatabaseError:
+            # The transaction may have replaced the value that the query fails for.
+            if snapshot.answered and history.has_changed(access.wide):
+                return None
+            raise
+        if self._key_items and history.writes:
+            met = access.with_keys(snapshot.results[1].check().values)
+            if history.has_changed(met):
+                return None
+        return outcome
+
+    def _record(self, outcome: Outcome, snapshot: Snapshot, is_changed: bool) -> None:
+        database, history, prepared = self._session.database, self._history, self._prepared
+        long_reals = not database.capabilities.has_exact_json_reals
+        again = _repetition(prepared.statement, len(outcome.columns or ()), long_reals)
+        observation = Observation(
+            prepared.original.text,
+            self._find_access,
+            self._access,
+            keys=snapshot.results[1].values if self._key_items else (),
+            time=database.clock.read(snapshot.results[0]),
+            rows=outcome.rows,
+            items=[*self._key_items, item(again.text, prepared.values)],
+            read=again.read,
+            after=history.items if is_changed else None,
+            is_ordered=again.is_ordered,
+            is_random=again.is_random,
+            times=snapshot.times,
+        )
+        history.add_read(observation)
+        if prepared.schema is not None and self._is_serializable:
+            history.own.note_rows(
+                prepared.original, prepared.given[0], prepared.schema, outcome.rows
+            )
+
+
+def _read_stored(
+    session: Session,
+    transaction: Transaction,
+    reader: Callable[[Session, Query, CallOptions, Snapshot], Flow[Outcome]],
+    query: Query,
+    options: CallOptions,
+    snapshot: Snapshot,
+) -> Flow[Outcome]:
+    """Run a query without the writes of the transaction."""
+    if session.has_conflicted:  # a follower may be late, and cause the same conflict again
+        options = options.replace(level="strong", freshness=None, freshness_strict=False)
+    try:
+        return (yield from reader(session, query, options, snapshot))
+    finally:
+        if snapshot.answered:
+            if not options.read_kind.led:
+                transaction.history.note_follower_read()
+            if snapshot.results and options.read_kind is RequestKind.READ:
+                _check_version(session, snapshot.results[0])
+
+
+def _check_version(session: Session, clock: Result) -> None:
+    """Let the cached schema expire if the leader has another version of it."""
+    cache = session.database.schema_cache
+    if (
+        clock.error is None
+        and cache.schema is not None
+        and clock.values[0][1] != cache.schema.version
+    ):
+        cache.expire()
+
+
+class _Repetition(NamedTuple):
+    """The query that returns the same rows again, whatever they contain, and how to read and compare them."""
+
+    text: str
+    read: Callable[[Sequence[Result]], ObservedRows]
+    is_ordered: bool
+    is_random: bool
+
+
+@cached
+def _repetition(statement: Statement, width: int, long_reals: bool) -> _Repetition:
+    def unpack(results: Sequence[Result]) -> ObservedRows:
+        return unpack_columns(results[-1].check().values[0], [("", "")] * width)
+
+    is_random = calls_in(statement).is_random
+    is_ordered = _promises_order(statement) and not is_random
+    packing = with_long_reals(HEX) if long_reals else HEX
+    return _Repetition(columns_query(statement, (packing,) * width), unpack, is_ordered, is_random)
+
+
+def _promises_order(statement: Statement) -> bool:
+    """Return whether the program may rely on the order of the rows. Of unknown syntax that is assumed."""
+    query = statement.tree
+    return not isinstance(query, tree.Query) or bool(query.order)
+
+
+def read_plain_in(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
+    statement = prepared.statement
+    query = Query(prepared.original, statement, prepared.values)
+    # Checks such as foreign_key_check read all tables: to validate them, a migration would stop all writers.
+    is_observed = transaction.history.isolation is Isolation.SERIALIZABLE and shows_schema(
+        statement
+    )
+    snapshot = Snapshot([versions.CLOCK] if is_observed else ())
+    is_changed = transaction.history.changes_schema or bool(
+        transaction.history.writes and sees_writes(statement)
+    )
+    if is_changed:
+        run = transaction.run_after_writes
+        [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
+        outcome = decode(result)
+    else:
+        outcome = yield from _read_stored(
+            session, transaction, read_plain, query, options, snapshot
+        )
+    if is_observed:
+        transaction.history.add_read(
+            _answer_in(session, transaction, prepared, lambda _: ONLY_SCHEMA, snapshot, is_changed)
+        )
+    return outcome
+
+
+def _answer_in(
+    session: Session,
+    transaction: Transaction,
+    prepared: Prepared,
+    find_access: FindAccess,
+    snapshot: Snapshot,
+    is_changed: bool,
+) -> Observation:
+    """Return an error or the rows of a PRAGMA as an observation, which the same statements can repeat."""
+    items, results = zip(*snapshot.answered, strict=True)
+    return Observation(
+        prepared.original.text,
+        find_access,
+        find_access(prepared.schema),
+        (),
+        session.database.clock.read(snapshot.results[0]),
+        _errors_or_rows(results),
+        items,
+        _errors_or_rows,
+        transaction.history.items if is_changed else None,
+    )
+
+
+def _errors_or_rows(results: Sequence[Result]) -> ObservedRows:
+    errors = [(result.error,) for result in results if result.error is not None]
+    return errors or [*map(tuple, results[-1].values)]

@@ -1,0 +1,122 @@
+"""What a transaction keeps of its statements, and its status."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+
+from pyrqlite import Connection, IntegrityError, OperationalError, SerializationError
+from pyrqlite._engine.transaction.steps import Observation, Write
+from pyrqlite._engine.transaction.transaction import Status, Transaction
+from pyrqlite._protocol.messages import Result
+from tests.transactions.clients import query
+from tests.unit.transaction.random_sql import Database
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+
+ITEM = "CREATE TABLE item (id INTEGER PRIMARY KEY, stock CHECK (stock >= 0), note TEXT)"
+
+
+def fill(connection: Connection, count: int) -> None:
+    connection.execute(ITEM)
+    connection.executemany("INSERT INTO item VALUES (?, 0, '')", [(key,) for key in range(count)])
+
+
+def transaction_of(connection: Connection) -> Transaction:
+    transaction = connection._transaction
+    assert transaction is not None
+    return transaction
+
+
+def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
+    fill(other, 21_000)
+    query(one, "SELECT id, stock FROM item")
+    other.execute("UPDATE item SET note = 'not read' WHERE id = 1")
+    one.execute("UPDATE item SET stock = 1 WHERE id = 2")
+    one.commit()
+
+    query(one, "SELECT id, stock FROM item")
+    other.execute("UPDATE item SET stock = 5 WHERE id = 1")
+    with one.transaction():
+        one.execute("UPDATE item SET stock = 1 WHERE id = 1")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_endless_reads_are_bounded_and_still_validated(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite._engine.transaction.history._MOST_READ_ONLY_STEPS", 4)
+    fill(other, 20)
+    for key in range(20):
+        query(one, "SELECT stock FROM item WHERE id = ?", key)
+        history = transaction_of(one).history
+        assert max(len(history.steps), len(history.observations), len(history.own.keys)) <= 5
+        assert one.in_transaction
+    other.execute("UPDATE item SET stock = 5 WHERE id = 0")
+    with one.transaction():
+        one.execute("UPDATE item SET stock = 1 WHERE id = 19")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Connection) -> None:
+    fill(other, 0)
+    program = [
+        "INSERT INTO item (stock) VALUES (1)",
+        "SAVEPOINT 'a b'",
+        "UPDATE item SET stock = 2.5",
+        "SELECT * FROM item",
+        "ROLLBACK TO 'a b'",
+        "RELEASE 'a b'",
+        "SELECT * FROM item",
+        "DELETE FROM item WHERE stock > 2",
+        "UPDATE item SET stock = -1",
+    ]
+    for sql in program:
+        with suppress(IntegrityError):
+            one.execute(sql)
+    *steps, failed = transaction_of(one).history.steps
+    sqlite = Database(ITEM)
+    for sql, step in zip(program[:-1], steps, strict=True):
+        results = [
+            Result([], [], [*map(list, sqlite.ask(each))], None, 0, None) for each in step.items
+        ]
+        if isinstance(step, Write):
+            [(count, key)] = sqlite.ask("SELECT changes(), last_insert_rowid()")
+            assert step.told is not None
+            assert step.told.matches([(count, key if sql.startswith("INSERT") else None)])
+        elif isinstance(step, Observation):
+            step.check(results)
+    assert isinstance(failed, Observation)
+    assert failed.told.matches([("CHECK constraint failed: stock >= 0",)])
+
+
+def test_a_failed_transaction_stays_failed_and_has_no_lock(
+    one: Connection, other: Connection
+) -> None:
+    fill(other, 0)
+    one.execute("")
+    transaction = transaction_of(one)
+    statuses = [transaction.status]
+    one.lock("stock")
+    one.execute("SAVEPOINT s")
+    one.execute("INSERT INTO item VALUES (1, 1, '')")
+    statuses.append(transaction.status)
+    other.execute("INSERT INTO item VALUES (1, 2, '')")
+    with pytest.raises(SerializationError):
+        one.execute("SELECT * FROM item")
+    assert transaction.lock.holder is None
+    one.execute("ROLLBACK TO s")
+    with pytest.raises(OperationalError, match="has to be rolled back"):
+        one.execute("SELECT 1")
+    statuses.append(transaction.status)
+    one.rollback()
+    assert [*statuses, transaction.status] == [
+        Status.IDLE,
+        Status.ACTIVE,
+        Status.FAILED,
+        Status.ENDED,
+    ]

@@ -1,0 +1,51 @@
+"""Only a transaction sets its fields; the same holds for its history and its lock."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+
+PACKAGE = Path(pyrqlite.__file__).parent
+MUTATORS = {"append", "extend", "insert", "pop", "remove", "clear", "add", "update", "sort"}
+FIELD = re.compile(r"\b_?(transaction|history|lock)\.\w")
+
+
+def changed_fields(source: str) -> Iterator[str]:
+    """The fields that the code changes from outside: their own class reaches them by `self`."""
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Attribute(ctx=ast.Store() | ast.Del()):
+                target = ast.unparse(node)
+            case ast.Subscript(value=value, ctx=ast.Store() | ast.Del()):
+                target = ast.unparse(value)
+            case ast.Call(func=ast.Attribute(value=value, attr=method)) if method in MUTATORS:
+                target = ast.unparse(value)
+            case _:
+                continue
+        if FIELD.search(target) or target.endswith("session.transaction"):
+            yield target
+
+
+def test_no_other_module_sets_a_field() -> None:
+    files = [file for file in PACKAGE.rglob("*.py") if any(changed_fields(file.read_text("utf-8")))]
+    assert files == [PACKAGE / "_engine/transaction/transaction.py"]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "session.transaction = None",
+        "a, self._transaction.error = pair",
+        "transaction.conflicts += 1",
+        "transaction.history.writes.append(write)",
+        "del history.steps[1:]",
+    ],
+)
+def test_a_change_is_found(source: str) -> None:
+    assert any(changed_fields(source))
