@@ -23,7 +23,7 @@ from pyrqlite.options import Options, resolve
 
 if TYPE_CHECKING:
     from pyrqlite._cluster.node_info import NodeInfo
-    from pyrqlite.admin.admin import Admin
+    from pyrqlite.admin import Admin
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

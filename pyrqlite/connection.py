@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     import tenacity
 
     from pyrqlite._cursor_base import StatementOptions
-    from pyrqlite.admin.admin import Admin
+    from pyrqlite.admin import Admin
 
 T = TypeVar("T")
 
@@ -161,7 +161,7 @@ class Connection(BaseConnection[R]):
     @property
     def admin(self) -> Admin:
         """The administration of the cluster: nodes, backups, loading."""
-        from pyrqlite.admin.admin import Admin
+        from pyrqlite.admin import Admin
 
         return Admin(self)
 

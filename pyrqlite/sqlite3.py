@@ -219,7 +219,7 @@ class Connection(pyrqlite.Connection):
 
     def iterdump(self, *, filter: str | None = None) -> Iterator[str]:
         """Yield the statements that make the same database. `filter` is a LIKE pattern for names."""
-        from pyrqlite.admin.dump import dump
+        from pyrqlite.admin._dump import dump
 
         with self._backup_file() as file:
             yield from dump(file, like=filter or "%")

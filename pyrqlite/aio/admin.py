@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
 from pyrqlite._engine.transaction import tracking
-from pyrqlite.admin import backups, operations
-from pyrqlite.admin.files import (
+from pyrqlite.admin import _backups, _operations
+from pyrqlite.admin._files import (
     File,
     FileUpload,
     Progress,
@@ -21,7 +21,7 @@ from pyrqlite.admin.files import (
     temporary_file,
     write_dump,
 )
-from pyrqlite.admin.operations import NodeChoice
+from pyrqlite.admin._operations import NodeChoice
 
 if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection
@@ -32,7 +32,7 @@ T = TypeVar("T")
 class AsyncAdmin:
     """Administration of a cluster, as `connection.admin`.
 
-    The methods are those of `pyrqlite.admin.admin.Admin`, as coroutines. Threads open, read and write the files,
+    The methods are those of `pyrqlite.admin.Admin`, as coroutines. Threads open, read and write the files,
     and call `progress`.
     """
 
@@ -42,17 +42,17 @@ class AsyncAdmin:
 
     async def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
         """Return all nodes, voters or not."""
-        return await self._run(operations.nodes(self._session, wait, timeout))
+        return await self._run(_operations.nodes(self._session, wait, timeout))
 
     async def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
         """Return the leader."""
-        return await self._run(operations.leader(self._session, wait, timeout))
+        return await self._run(_operations.leader(self._session, wait, timeout))
 
     async def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> Any:
         """Return what a node reports about itself, or the part of it at a path."""
-        return await self._run(operations.status(self._session, node, key, timeout))
+        return await self._run(_operations.status(self._session, node, key, timeout))
 
     async def ready(
         self,
@@ -63,33 +63,33 @@ class AsyncAdmin:
         timeout: float | None = DEFAULT,
     ) -> Readiness:
         """Return whether a node serves requests, and with `sync` has applied what the leader had committed."""
-        return await self._run(operations.ready(self._session, node, sync, wait, timeout))
+        return await self._run(_operations.ready(self._session, node, sync, wait, timeout))
 
     async def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
     ) -> None:
         """Transfer the leadership to the node with the id `to`, or to any, and with `wait` wait for it."""
-        await self._run(operations.step_down(self._session, to, wait, timeout))
+        await self._run(_operations.step_down(self._session, to, wait, timeout))
 
     async def remove_node(
         self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT
     ) -> None:
         """Remove a node from the cluster. It keeps running, and answers reads with its old data."""
-        await self._run(operations.remove_node(self._session, id, wait, timeout))
+        await self._run(_operations.remove_node(self._session, id, wait, timeout))
 
     async def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
         """Make a node take a snapshot and keep so many log entries; return False if nothing is new."""
-        return await self._run(operations.snapshot(self._session, node, trailing_logs, timeout))
+        return await self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
 
     async def track(self, table: str) -> None:
         """Add triggers that record what other programs write to a table."""
-        await self._run(operations.change_schema(self._session, tracking.track(table)))
+        await self._run(_operations.change_schema(self._session, tracking.track(table)))
 
     async def untrack(self, table: str) -> None:
         """Remove the triggers of `track`."""
-        await self._run(operations.change_schema(self._session, tracking.untrack(table)))
+        await self._run(_operations.change_schema(self._session, tracking.untrack(table)))
 
     async def backup(
         self,
@@ -104,15 +104,15 @@ class AsyncAdmin:
         timeout: float | None = DEFAULT,
     ) -> int:
         """Copy the database to a file, and return the number of bytes."""
-        form = backups.BackupFormat(fmt, vacuum, compress, tables)
+        form = _backups.BackupFormat(fmt, vacuum, compress, tables)
         async with _in_thread(open_target(file)) as target:
             if fmt == "sql":
                 async with _in_thread(temporary_file()) as copy:
-                    await self._run(backups.backup(self._session, form, copy, None, node, timeout))
+                    await self._run(_backups.backup(self._session, form, copy, None, node, timeout))
                     write = partial(write_dump, copy, target, tables, compress)
                     return await _write_in_thread(write, progress)
             return await self._run(
-                backups.backup(self._session, form, target, progress, node, timeout)
+                _backups.backup(self._session, form, target, progress, node, timeout)
             )
 
     async def load(
@@ -124,9 +124,9 @@ class AsyncAdmin:
         timeout: float | None = DEFAULT,
     ) -> None:
         """Replace the complete database by a SQLite file, or run a file of SQL."""
-        operations.check_no_transaction(self._session, "the database is replaced")
+        _operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
-            await self._run(backups.load(self._session, FileUpload(source, progress), timeout))
+            await self._run(_backups.load(self._session, FileUpload(source, progress), timeout))
 
     async def boot(
         self,
@@ -138,10 +138,10 @@ class AsyncAdmin:
         timeout: float | None = DEFAULT,
     ) -> None:
         """Replace the database of a single node by a SQLite file of any size. Nodes that join later copy it."""
-        operations.check_no_transaction(self._session, "the database is replaced")
+        _operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
             await self._run(
-                backups.boot(self._session, FileUpload(source, progress), node, timeout)
+                _backups.boot(self._session, FileUpload(source, progress), node, timeout)
             )
 
 

@@ -25,8 +25,8 @@ from pyrqlite import (
     UnreachableError,
     aio,
 )
-from pyrqlite.admin.backups import BackupFormat
-from pyrqlite.admin.checks import SqliteCheck, check_complete, database_size
+from pyrqlite.admin._backups import BackupFormat
+from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size
 from tests.integration.conftest import Connect
 from tests.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.servers import ClusterFactory, NodeFactory, RunningServer, fresh

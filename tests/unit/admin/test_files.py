@@ -13,7 +13,7 @@ from typing import BinaryIO, cast
 import pytest
 
 from pyrqlite._transport.io import LocalFailure
-from pyrqlite.admin.files import FileDownload, FileUpload, open_source, open_target
+from pyrqlite.admin._files import FileDownload, FileUpload, open_source, open_target
 from pyrqlite.errors import ProgrammingError
 
 

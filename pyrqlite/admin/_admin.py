@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._engine.session import DEFAULT
 from pyrqlite._engine.transaction import tracking
-from pyrqlite.admin import backups, operations
-from pyrqlite.admin.files import (
+from pyrqlite.admin import _backups, _operations
+from pyrqlite.admin._files import (
     File,
     FileUpload,
     Progress,
@@ -18,7 +18,7 @@ from pyrqlite.admin.files import (
     temporary_file,
     write_dump,
 )
-from pyrqlite.admin.operations import NodeChoice
+from pyrqlite.admin._operations import NodeChoice
 
 if TYPE_CHECKING:
     from pyrqlite.connection import Connection
@@ -42,11 +42,11 @@ class Admin:
 
     def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
         """Return all nodes, voters or not."""
-        return self._run(operations.nodes(self._session, wait, timeout))
+        return self._run(_operations.nodes(self._session, wait, timeout))
 
     def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
         """Return the leader."""
-        return self._run(operations.leader(self._session, wait, timeout))
+        return self._run(_operations.leader(self._session, wait, timeout))
 
     def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
@@ -55,7 +55,7 @@ class Admin:
 
         If there is no such part, the result is {}.
         """
-        return self._run(operations.status(self._session, node, key, timeout))
+        return self._run(_operations.status(self._session, node, key, timeout))
 
     def ready(
         self,
@@ -66,7 +66,7 @@ class Admin:
         timeout: float | None = DEFAULT,
     ) -> Readiness:
         """Return whether a node serves requests, and with `sync` has applied what the leader had committed."""
-        return self._run(operations.ready(self._session, node, sync, wait, timeout))
+        return self._run(_operations.ready(self._session, node, sync, wait, timeout))
 
     def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
@@ -77,7 +77,7 @@ class Admin:
             ProgrammingError: no node has this id, or it leads already.
             OutcomeUnknownError: the response was lost; another node may lead now.
         """
-        self._run(operations.step_down(self._session, to, wait, timeout))
+        self._run(_operations.step_down(self._session, to, wait, timeout))
 
     def remove_node(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
         """Remove a node from the cluster. It keeps running, and answers reads with its old data.
@@ -85,13 +85,13 @@ class Admin:
         Raises:
             ProgrammingError: no node has this id.
         """
-        self._run(operations.remove_node(self._session, id, wait, timeout))
+        self._run(_operations.remove_node(self._session, id, wait, timeout))
 
     def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
         """Make a node take a snapshot and keep so many log entries; return False if nothing is new."""
-        return self._run(operations.snapshot(self._session, node, trailing_logs, timeout))
+        return self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
 
     def track(self, table: str) -> None:
         """Add triggers that record what other programs write to a table.
@@ -101,11 +101,11 @@ class Admin:
         Raises:
             ProgrammingError: there is no such table.
         """
-        self._run(operations.change_schema(self._session, tracking.track(table)))
+        self._run(_operations.change_schema(self._session, tracking.track(table)))
 
     def untrack(self, table: str) -> None:
         """Remove the triggers of `track`."""
-        self._run(operations.change_schema(self._session, tracking.untrack(table)))
+        self._run(_operations.change_schema(self._session, tracking.untrack(table)))
 
     def backup(
         self,
@@ -135,13 +135,13 @@ class Admin:
             ProgrammingError: one of `tables` does not exist.
             NotSupportedError: SQL would not restore this database.
         """
-        form = backups.BackupFormat(fmt, vacuum, compress, tables)
+        form = _backups.BackupFormat(fmt, vacuum, compress, tables)
         with open_target(file) as target:
             if fmt == "sql":
                 with temporary_file() as copy:
-                    self._run(backups.backup(self._session, form, copy, None, node, timeout))
+                    self._run(_backups.backup(self._session, form, copy, None, node, timeout))
                     return write_dump(copy, target, tables, compress, progress)
-            return self._run(backups.backup(self._session, form, target, progress, node, timeout))
+            return self._run(_backups.backup(self._session, form, target, progress, node, timeout))
 
     def load(
         self,
@@ -163,9 +163,9 @@ class Admin:
             NotSupportedError: the SQL would change the server's connection for good; nothing was sent.
             OutcomeUnknownError: the response was lost; the message says what may have happened.
         """
-        operations.check_no_transaction(self._session, "the database is replaced")
+        _operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:
-            self._run(backups.load(self._session, FileUpload(source, progress), timeout))
+            self._run(_backups.load(self._session, FileUpload(source, progress), timeout))
 
     def boot(
         self,
@@ -180,6 +180,6 @@ class Admin:
 
         The arguments and errors are those of `load`.
         """
-        operations.check_no_transaction(self._session, "the database is replaced")
+        _operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:
-            self._run(backups.boot(self._session, FileUpload(source, progress), node, timeout))
+            self._run(_backups.boot(self._session, FileUpload(source, progress), node, timeout))

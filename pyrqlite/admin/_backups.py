@@ -16,8 +16,8 @@ from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import Item, parse_answer
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
-from pyrqlite.admin.files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
-from pyrqlite.admin.operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin
+from pyrqlite.admin._files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
+from pyrqlite.admin._operations import NodeChoice, call_timeout, send_to, send_to_node, with_origin
 from pyrqlite.errors import (
     DatabaseError,
     InterfaceError,

@@ -22,7 +22,7 @@ from typing import Any, BinaryIO
 
 from pyrqlite._sql.script_file import ScriptFile, check_script
 from pyrqlite._transport.io import PIECE, LocalFailure
-from pyrqlite.admin.checks import SqliteCheck, check_complete, database_size, is_sqlite
+from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size, is_sqlite
 from pyrqlite.errors import OperationalError, ProgrammingError
 
 File = str | os.PathLike[str] | BinaryIO
@@ -111,7 +111,7 @@ def write_dump(
     progress: Progress | None,
 ) -> int:
     """Write the SQLite file `copy` to `target` as SQL, and return the number of bytes."""
-    from pyrqlite.admin.dump import dump
+    from pyrqlite.admin._dump import dump
 
     copy.flush()
     done = 0
