@@ -105,6 +105,8 @@ class BaseConnection(Generic[R]):
         """SERIALIZABLE, READ COMMITTED or AUTOCOMMIT; or a level of `sqlite3`, which chooses its transactions.
 
         It can be set between transactions.
+
+        Setting it raises ProgrammingError in a transaction, and InterfaceError for an unknown level.
         """
         return self._mode.isolation_level
 
@@ -132,6 +134,9 @@ class BaseConnection(Generic[R]):
         """Return a new cursor; `row_factory` and `options` replace those of the connection for its statements.
 
         `factory` is called with the connection and makes cursors of another class.
+
+        Raises ProgrammingError if the connection is closed, and InterfaceError if the value of an option is not
+        valid.
         """
         self.session  # noqa: B018  (raises on a closed connection)
         if factory is not None:
@@ -172,7 +177,10 @@ class BaseConnection(Generic[R]):
 
     @property
     def session(self) -> Session:
-        """What the engine needs of this connection; ProgrammingError if it is closed."""
+        """What the engine needs of this connection; ProgrammingError if it is closed.
+
+        :meta private:
+        """
         if self._session is None:
             raise ProgrammingError("Cannot operate on a closed database.")
         return self._session
@@ -209,6 +217,13 @@ class BaseConnection(Generic[R]):
                     "applied nothing. Open a connection after the fork"
                 )
             )
+
+    def __repr__(self) -> str:
+        """Return the class, the nodes and the state. A URL may have a password, so it is not shown."""
+        options = self.options
+        where = options.target if options.is_embedded else ",".join(map(str, options.nodes()))
+        state = "closed" if self.closed else "in transaction" if self.in_transaction else "idle"
+        return f"<{type(self).__name__} {where} [{state}] at {id(self):#x}>"
 
     def __getstate__(self) -> None:
         raise InterfaceError("a connection cannot be pickled: open one in each process")

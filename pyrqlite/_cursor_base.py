@@ -46,6 +46,7 @@ class StatementOptions(TypedDict, total=False):
 class BaseCursor(Generic[R]):
     """The state of a cursor, and fetching."""
 
+    #: How many rows `fetchmany` returns by default.
     arraysize = 1
 
     _connection: BaseConnection
@@ -60,9 +61,12 @@ class BaseCursor(Generic[R]):
         self._description: Description | None = None
         self._names: tuple[str, ...] | None = None
         self._detect_types = 0
+        #: How many rows the last statement has changed or returned; -1 if that is not known.
         self.rowcount = -1
+        #: The rowid that the last statement has made, or None.
         self.lastrowid: int | None = None
         self.messages: list[tuple[type[BaseException], BaseException]] = []
+        #: Makes a row from this cursor and a tuple; with None, rows are tuples.
         self.row_factory: RowFactory[R] | None = connection.row_factory
 
     def _execute(
@@ -163,7 +167,10 @@ class BaseCursor(Generic[R]):
     def fetchone(self) -> R | None: ...
 
     def fetchone(self) -> Any:
-        """Return the next row, or None after the last."""
+        """Return the next row, or None after the last.
+
+        Raises ProgrammingError if the cursor is closed, or the last statement has no result.
+        """
         rows = self._rows or self._result()
         if self._position >= len(rows):
             return None
@@ -172,7 +179,10 @@ class BaseCursor(Generic[R]):
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchmany(self, size: int | None = None) -> list[R]:
-        """Return up to `size` rows (default: `arraysize`)."""
+        """Return up to `size` rows (default: `arraysize`).
+
+        Raises ProgrammingError if the cursor is closed, or the last statement has no result, or `size` is negative.
+        """
         rows = self._result()
         wanted = self.arraysize if size is None else size
         if wanted < 0:
@@ -182,7 +192,10 @@ class BaseCursor(Generic[R]):
         return self._make_rows(found)
 
     def fetchall(self) -> list[R]:
-        """Return all remaining rows."""
+        """Return all remaining rows.
+
+        Raises ProgrammingError if the cursor is closed, or the last statement has no result.
+        """
         rows = self._result()
         found = list(rows[self._position :])
         self._position = len(rows)
@@ -220,7 +233,10 @@ class BaseCursor(Generic[R]):
         """Do nothing: a column is always read completely."""
 
     def nextset(self) -> None:
-        """Return None: a statement has one result."""
+        """Return None: a statement has one result.
+
+        Raises ProgrammingError if the cursor is closed, or the last statement has no result.
+        """
         self._result()
 
     def _check_open(self) -> None:

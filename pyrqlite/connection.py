@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from pyrqlite._cursor_base import StatementOptions
     from pyrqlite.admin import Admin
 
+__all__ = ["Connection", "connect", "run_transaction"]
+
 T = TypeVar("T")
 
 
@@ -79,7 +81,10 @@ class Connection(BaseConnection[R]):
         super()._set_isolation_level(name)
 
     def run(self, flow: Flow[T]) -> T:
-        """Run one of the driver's flows."""
+        """Run one of the driver's flows.
+
+        :meta private:
+        """
         session = self.session
         flow = self._with_recovery(session, flow)
         try:
@@ -102,11 +107,17 @@ class Connection(BaseConnection[R]):
     def executemany(
         self, operation: str, seq_of_parameters: Iterable[Parameters], **options: Any
     ) -> Cursor[R]:
-        """Run one statement for each set of parameters on a new cursor and return that."""
+        """Run one statement for each set of parameters on a new cursor and return that.
+
+        The options and errors are those of `Cursor.executemany`.
+        """
         return self._cursor_class(self).executemany(operation, seq_of_parameters, **options)
 
     def executescript(self, sql_script: str) -> Cursor[R]:
-        """Run a script on a new cursor and return that."""
+        """Run a script on a new cursor and return that.
+
+        The errors are those of `Cursor.executescript`.
+        """
         return self._cursor_class(self).executescript(sql_script)
 
     def watch(
@@ -116,6 +127,8 @@ class Connection(BaseConnection[R]):
 
         It notices a change within 20 ms after the `local` file has it, else within a second. The query runs outside
         of transactions. The writes of other programs count for tables that are tracked.
+
+        Raises ProgrammingError if the statement is not a query, and the errors of `execute`.
         """
         # Unlike an Event, it has no lock that a fork could leave held.
         changed: SimpleQueue[None] = SimpleQueue()
@@ -140,6 +153,8 @@ class Connection(BaseConnection[R]):
 
         Raises SerializationError if another client has changed what the transaction has read: nothing is applied
         then, and it has to run again. Raises OutcomeUnknownError if the answer was lost.
+
+        The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
         """
         self.run(commit_open(self.session))
 
@@ -147,6 +162,8 @@ class Connection(BaseConnection[R]):
         """Return a number for the option `at_least`: with it, reads of any connection see all writes up to now.
 
         Those of programs that do not use this driver count where a table is tracked.
+
+        Raises OperationalError if the cluster does not answer.
         """
         return self.run(last_write(self.session))
 
@@ -155,7 +172,10 @@ class Connection(BaseConnection[R]):
         self.execute("SELECT 1")
 
     def pipeline(self) -> AbstractContextManager[None]:
-        """Return a block in which writes wait for the commit: they have no results, and their errors come then."""
+        """Return a block in which writes wait for the commit: they have no results, and their errors come then.
+
+        Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
+        """
         return pipelining(self.session)
 
     @property
@@ -184,11 +204,17 @@ class Connection(BaseConnection[R]):
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
 
         If other clients wait for it, they go on after two seconds. The commit still detects conflicts.
+
+        Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
+        wait takes more than `lock_timeout` seconds.
         """
         self.run(lock_name(self.session, name))
 
     def rollback(self) -> None:
-        """Roll back the open transaction."""
+        """Roll back the open transaction.
+
+        Raises ProgrammingError if the connection is closed.
+        """
         with self._lock:
             rollback(self.session)
             self._release_locks()
@@ -201,11 +227,17 @@ class Connection(BaseConnection[R]):
         """Return a block that commits at its end, or rolls back after an error.
 
         Inside another transaction it is a savepoint.
+
+        At its end it raises the errors of `commit`.
         """
         return _Transaction(self)
 
     def close(self) -> None:
-        """Close the connection. A second call does nothing."""
+        """Close the connection. A second call does nothing.
+
+        It rolls back an open transaction. If that loses writes, and the connection has never committed or rolled
+        back, it warns with UncommittedWarning. Later statements raise ProgrammingError.
+        """
         session = self._detach()
         if session is not None:
             run(release_locks(session), session.cluster.transport.send)
@@ -262,7 +294,10 @@ class _Transaction(AbstractContextManager[None]):
 
 @takes_options(Options)
 def connect(options: Options[R]) -> Connection[R]:
-    """Open a connection. Nothing is sent before it is needed."""
+    """Open a connection. Nothing is sent before it is needed.
+
+    Raises InterfaceError if an option is not valid.
+    """
     return Connection(options)
 
 

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
     from pyrqlite.connection import Connection
 
+__all__ = ["Cursor"]
+
 
 class Cursor(BaseCursor[R]):
     """Runs statements and returns their rows: the cursor of PEP 249, with the additions of `sqlite3`."""
@@ -38,10 +40,12 @@ class Cursor(BaseCursor[R]):
         `parameters`: a sequence for `?`, `?1` and `:1`, a mapping for `:name`, `@name` and `$name`.
         `queue=True` hands a write to the node's queue: there is no result, and no promise that it is durable;
         with `wait=True` the call returns once the write was applied. `options` replace those of the connection
-        for this call.
+        for this call; `timeout` and `freshness` are in seconds.
 
         Raises ProgrammingError, before anything is sent, for more than one statement and for parameters that do
         not fit; IntegrityError, OperationalError and the other errors of PEP 249 if the statement fails.
+        Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
+        has to run again.
         """
         return self._connection.run(self._execute(operation, parameters, options))
 
@@ -54,9 +58,14 @@ class Cursor(BaseCursor[R]):
         """Run one INSERT, UPDATE or DELETE for each set of parameters and return this cursor.
 
         They are one request: all are applied, or none. `rowcount` is the sum of all.
+
+        Raises ProgrammingError for a query. The options and the other errors are those of `execute`.
         """
         return self._connection.run(self._executemany(operation, seq_of_parameters, options))
 
     def executescript(self, sql_script: str) -> Self:
-        """Run the statements of a script and return this cursor. All are applied, or none."""
+        """Run the statements of a script and return this cursor. All are applied, or none.
+
+        Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
+        """
         return self._connection.run(self._executescript(sql_script))

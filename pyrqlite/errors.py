@@ -9,6 +9,28 @@ import warnings
 from collections.abc import Sequence
 from typing import NamedTuple
 
+__all__ = [
+    "AccessDeniedError",
+    "Attempt",
+    "DataError",
+    "DatabaseError",
+    "DeterminismWarning",
+    "Error",
+    "IntegrityError",
+    "InterfaceError",
+    "InternalError",
+    "InvalidStatementError",
+    "NoLeaderError",
+    "NotSupportedError",
+    "OperationalError",
+    "OutcomeUnknownError",
+    "ProgrammingError",
+    "SerializationError",
+    "UncommittedWarning",
+    "UnreachableError",
+    "Warning",
+]
+
 _LOCKED = "database is locked"
 
 

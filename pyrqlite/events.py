@@ -11,6 +11,8 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
+__all__ = ["Call", "SentRequest", "listeners", "log_slow_calls"]
+
 logger = logging.getLogger("pyrqlite")
 
 

@@ -22,6 +22,8 @@ from harlequin.transaction_mode import HarlequinTransactionMode
 from pyrqlite import INTERNAL_PREFIX, Error, ProgrammingError, aio, quote_name
 from pyrqlite._sql.schema import affinity_of
 
+__all__ = ["RqliteAdapter"]
+
 T = TypeVar("T")
 # Harlequin's short labels, by type of a value and by affinity of a column.
 _VALUES = {int: "##", float: "#.#", str: "s", bytes: "b"}

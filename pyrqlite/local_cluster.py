@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from pyrqlite.admin import NodeInfo
 
+__all__ = ["LocalCluster", "LocalNode", "find_rqlited"]
+
 _RELEASE = "10.2.7"
 _START_SECONDS = 30.0
 

@@ -8,6 +8,8 @@ from ipaddress import IPv6Address
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+__all__ = ["Node"]
+
 _ADDRESS = re.compile(r"([\w.-]+|\[[\w.:%-]+\])(:\d*)?")
 _URL = re.compile(r"(https?)://(?:[^/?#]*@)?([^/?#@]*)(?:[/?#][^@]*)?", re.IGNORECASE)
 

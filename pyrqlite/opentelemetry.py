@@ -14,6 +14,8 @@ from opentelemetry.trace import SpanKind, Status, StatusCode, get_tracer
 
 from pyrqlite.events import Call, listeners
 
+__all__ = ["PyrqliteInstrumentor"]
+
 
 class PyrqliteInstrumentor(BaseInstrumentor):
     """Makes a span of each call.

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     import requests
     import tenacity
 
+__all__ = ["Options"]
+
 P = ParamSpec("P")
 C = TypeVar("C")
 
@@ -479,7 +481,7 @@ def takes_options(
             check_names(kwargs)
             return function(options(*args, **kwargs))
 
-        connect.__doc__ = f"{function.__doc__}\n\nOptions:\n\n{describe()}\n"
+        connect.__doc__ = f"{inspect.getdoc(function)}\n\nOptions:\n\n{describe()}\n"
         connect.__signature__ = inspect.signature(Options)  # type: ignore[attr-defined]
         return connect
 

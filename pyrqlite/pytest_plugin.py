@@ -10,6 +10,8 @@ import pytest
 if TYPE_CHECKING:
     from pyrqlite.local_cluster import LocalCluster
 
+__all__ = ["rqlite_cluster"]
+
 
 @pytest.fixture
 def rqlite_cluster() -> Iterator[LocalCluster]:

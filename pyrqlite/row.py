@@ -26,6 +26,8 @@ else:
 
     R = TypeVar("R")
 
+__all__ = ["Row", "class_row", "dict_row", "namedtuple_row", "scalar_row"]
+
 T = TypeVar("T")
 # Called with the cursor and the values of a row.
 RowFactory = Callable[[Any, tuple[Any, ...]], R]

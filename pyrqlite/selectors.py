@@ -10,6 +10,8 @@ from typing import NamedTuple, Protocol
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 
+__all__ = ["Candidates", "Leader", "Nearest", "NodeSelector", "Random", "RoundRobin"]
+
 
 class Candidates(NamedTuple):
     """The nodes to choose from.

@@ -218,19 +218,28 @@ class Connection(pyrqlite.Connection):
             target.admin.load(image_file)
 
     def iterdump(self, *, filter: str | None = None) -> Iterator[str]:
-        """Yield the statements that make the same database. `filter` is a LIKE pattern for names."""
+        """Yield the statements that make the same database. `filter` is a LIKE pattern for names.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
+        """
         from pyrqlite.admin._dump import dump
 
         with self._backup_file() as file:
             yield from dump(file, like=filter or "%")
 
     def serialize(self) -> bytes:
-        """Return the database as the bytes of a SQLite file."""
+        """Return the database as the bytes of a SQLite file.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
+        """
         with self._copy() as file:
             return file.read_bytes()
 
     def deserialize(self, data: bytes) -> None:
-        """Replace the database by the bytes of a SQLite file, for all clients."""
+        """Replace the database by the bytes of a SQLite file, for all clients.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.load`.
+        """
         self.admin.load(io.BytesIO(data))
 
     def getlimit(self, category: int, /) -> int:

@@ -12,6 +12,28 @@ from typing import Any, TypeVar
 
 from pyrqlite.errors import ProgrammingError
 
+__all__ = [
+    "BINARY",
+    "DATETIME",
+    "NUMBER",
+    "PARSE_COLNAMES",
+    "PARSE_DECLTYPES",
+    "ROWID",
+    "STRING",
+    "Binary",
+    "Date",
+    "DateFromTicks",
+    "PrepareProtocol",
+    "Time",
+    "TimeFromTicks",
+    "Timestamp",
+    "TimestampFromTicks",
+    "adapters",
+    "converters",
+    "register_adapter",
+    "register_converter",
+]
+
 T = TypeVar("T")
 
 Value = None | int | float | str | bytes

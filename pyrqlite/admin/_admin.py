@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 class Admin:
     """Administration of a cluster, as `connection.admin`.
 
-    No call is part of a transaction. `timeout` is the same as in `connect`. `wait` is how many seconds the node
-    that is asked waits for other nodes. `node`, a URL or a NodeInfo, says which node to ask.
+    No call is part of a transaction. `timeout` is in seconds, as in `connect`. `wait` is how many seconds the
+    node that is asked waits for other nodes. `node`, a URL or a NodeInfo, says which node to ask.
 
     Raises:
         AccessDeniedError: the user lacks a permission; the message and `permission` say which.
@@ -41,11 +41,17 @@ class Admin:
         self._session = connection.session
 
     def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
-        """Return all nodes, voters or not."""
+        """Return all nodes, voters or not.
+
+        `wait` and `timeout` are in seconds. Raises OperationalError if the cluster does not answer.
+        """
         return self._run(_operations.nodes(self._session, wait, timeout))
 
     def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
-        """Return the leader."""
+        """Return the leader.
+
+        `wait` and `timeout` are in seconds. Raises NoLeaderError if there is none.
+        """
         return self._run(_operations.leader(self._session, wait, timeout))
 
     def status(
@@ -54,6 +60,8 @@ class Admin:
         """Return what a node reports about itself, or the part of it at a path such as `store.raft.state`.
 
         If there is no such part, the result is {}.
+
+        `timeout` is in seconds. Raises OperationalError if the node does not answer.
         """
         return self._run(_operations.status(self._session, node, key, timeout))
 
@@ -65,7 +73,10 @@ class Admin:
         wait: float = 5.0,
         timeout: float | None = DEFAULT,
     ) -> Readiness:
-        """Return whether a node serves requests, and with `sync` has applied what the leader had committed."""
+        """Return whether a node serves requests, and with `sync` has applied what the leader had committed.
+
+        `wait` and `timeout` are in seconds.
+        """
         return self._run(_operations.ready(self._session, node, sync, wait, timeout))
 
     def step_down(
@@ -90,7 +101,10 @@ class Admin:
     def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
-        """Make a node take a snapshot and keep so many log entries; return False if nothing is new."""
+        """Make a node take a snapshot and keep so many log entries; return False if nothing is new.
+
+        `timeout` is in seconds. Raises OperationalError if the node does not answer.
+        """
         return self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
 
     def track(self, table: str) -> None:
@@ -104,7 +118,10 @@ class Admin:
         self._run(_operations.change_schema(self._session, tracking.track(table)))
 
     def untrack(self, table: str) -> None:
-        """Remove the triggers of `track`."""
+        """Remove the triggers of `track`.
+
+        Raises ProgrammingError if a transaction is open.
+        """
         self._run(_operations.change_schema(self._session, tracking.untrack(table)))
 
     def backup(

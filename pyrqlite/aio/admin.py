@@ -26,6 +26,8 @@ from pyrqlite.admin._operations import NodeChoice
 if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection
 
+__all__ = ["AsyncAdmin"]
+
 T = TypeVar("T")
 
 
@@ -41,17 +43,26 @@ class AsyncAdmin:
         self._session = connection.session
 
     async def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
-        """Return all nodes, voters or not."""
+        """Return all nodes, voters or not.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.nodes`.
+        """
         return await self._run(_operations.nodes(self._session, wait, timeout))
 
     async def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
-        """Return the leader."""
+        """Return the leader.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.leader`.
+        """
         return await self._run(_operations.leader(self._session, wait, timeout))
 
     async def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> Any:
-        """Return what a node reports about itself, or the part of it at a path."""
+        """Return what a node reports about itself, or the part of it at a path.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.status`.
+        """
         return await self._run(_operations.status(self._session, node, key, timeout))
 
     async def ready(
@@ -62,33 +73,51 @@ class AsyncAdmin:
         wait: float = 5.0,
         timeout: float | None = DEFAULT,
     ) -> Readiness:
-        """Return whether a node serves requests, and with `sync` has applied what the leader had committed."""
+        """Return whether a node serves requests, and with `sync` has applied what the leader had committed.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.ready`.
+        """
         return await self._run(_operations.ready(self._session, node, sync, wait, timeout))
 
     async def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
     ) -> None:
-        """Transfer the leadership to the node with the id `to`, or to any, and with `wait` wait for it."""
+        """Transfer the leadership to the node with the id `to`, or to any, and with `wait` wait for it.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.step_down`.
+        """
         await self._run(_operations.step_down(self._session, to, wait, timeout))
 
     async def remove_node(
         self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT
     ) -> None:
-        """Remove a node from the cluster. It keeps running, and answers reads with its old data."""
+        """Remove a node from the cluster. It keeps running, and answers reads with its old data.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.remove_node`.
+        """
         await self._run(_operations.remove_node(self._session, id, wait, timeout))
 
     async def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
-        """Make a node take a snapshot and keep so many log entries; return False if nothing is new."""
+        """Make a node take a snapshot and keep so many log entries; return False if nothing is new.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.snapshot`.
+        """
         return await self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
 
     async def track(self, table: str) -> None:
-        """Add triggers that record what other programs write to a table."""
+        """Add triggers that record what other programs write to a table.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.track`.
+        """
         await self._run(_operations.change_schema(self._session, tracking.track(table)))
 
     async def untrack(self, table: str) -> None:
-        """Remove the triggers of `track`."""
+        """Remove the triggers of `track`.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.untrack`.
+        """
         await self._run(_operations.change_schema(self._session, tracking.untrack(table)))
 
     async def backup(
@@ -103,7 +132,10 @@ class AsyncAdmin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> int:
-        """Copy the database to a file, and return the number of bytes."""
+        """Copy the database to a file, and return the number of bytes.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.backup`.
+        """
         form = _backups.BackupFormat(fmt, vacuum, compress, tables)
         async with _in_thread(open_target(file)) as target:
             if fmt == "sql":
@@ -123,7 +155,10 @@ class AsyncAdmin:
         progress: Progress | None = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the complete database by a SQLite file, or run a file of SQL."""
+        """Replace the complete database by a SQLite file, or run a file of SQL.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.load`.
+        """
         _operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
             await self._run(_backups.load(self._session, FileUpload(source, progress), timeout))
@@ -137,7 +172,10 @@ class AsyncAdmin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the database of a single node by a SQLite file of any size. Nodes that join later copy it."""
+        """Replace the database of a single node by a SQLite file of any size. Nodes that join later copy it.
+
+        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.boot`.
+        """
         _operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
             await self._run(

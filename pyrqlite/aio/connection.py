@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from pyrqlite._cursor_base import StatementOptions
     from pyrqlite.aio.admin import AsyncAdmin
 
+__all__ = ["AsyncConnection", "connect", "run_transaction"]
+
 T = TypeVar("T")
 
 
@@ -92,7 +94,10 @@ class AsyncConnection(BaseConnection[R]):
         return database
 
     async def run(self, flow: Flow[T]) -> T:
-        """Run one of the driver's flows."""
+        """Run one of the driver's flows.
+
+        :meta private:
+        """
         flow = self._with_recovery(self.session, flow)
         self._check_loop()
         alone = not self._mode.autocommit or self._transaction is not None
@@ -129,17 +134,26 @@ class AsyncConnection(BaseConnection[R]):
     async def executemany(
         self, operation: str, seq_of_parameters: Iterable[Parameters], **options: Any
     ) -> AsyncCursor[R]:
-        """Run one statement for each set of parameters on a new cursor and return that."""
+        """Run one statement for each set of parameters on a new cursor and return that.
+
+        The options and errors are those of `AsyncCursor.executemany`.
+        """
         return await AsyncCursor(self).executemany(operation, seq_of_parameters, **options)
 
     async def executescript(self, sql_script: str) -> AsyncCursor[R]:
-        """Run a script on a new cursor and return that."""
+        """Run a script on a new cursor and return that.
+
+        The errors are those of `AsyncCursor.executescript`.
+        """
         return await AsyncCursor(self).executescript(sql_script)
 
     async def watch(
         self, operation: str, parameters: Parameters | None = None
     ) -> AsyncGenerator[list[R], None]:
-        """Yield the rows of a query now, and again whenever they have changed: see `Connection.watch`."""
+        """Yield the rows of a query now, and again whenever they have changed: see `Connection.watch`.
+
+        Raises ProgrammingError if the statement is not a query, and the errors of `execute`.
+        """
         self._check_loop()
         changed = asyncio.Event()
 
@@ -164,6 +178,8 @@ class AsyncConnection(BaseConnection[R]):
 
         Raises SerializationError if another client has changed what the transaction has read: nothing is applied
         then, and it has to run again. Raises OutcomeUnknownError if the answer was lost.
+
+        The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
         """
         await self.run(commit_open(self.session))
 
@@ -171,6 +187,8 @@ class AsyncConnection(BaseConnection[R]):
         """Return a number for the option `at_least`: with it, reads of any connection see all writes up to now.
 
         Those of programs that do not use this driver count where a table is tracked.
+
+        Raises OperationalError if the cluster does not answer.
         """
         return await self.run(last_write(self.session))
 
@@ -182,11 +200,17 @@ class AsyncConnection(BaseConnection[R]):
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
 
         If other clients wait for it, they go on after two seconds. The commit still detects conflicts.
+
+        Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
+        wait takes more than `lock_timeout` seconds.
         """
         await self.run(lock_name(self.session, name))
 
     async def rollback(self) -> None:
-        """Roll back the open transaction."""
+        """Roll back the open transaction.
+
+        Raises ProgrammingError if the connection is closed.
+        """
         rollback(self.session)
         await self._release_locks()
 
@@ -221,7 +245,10 @@ class AsyncConnection(BaseConnection[R]):
             self._transaction.discard()
 
     async def set_autocommit(self, value: int) -> None:
-        """Set whether each statement is applied at once. True commits an open transaction."""
+        """Set whether each statement is applied at once. True commits an open transaction.
+
+        Raises the errors of `commit`.
+        """
         if value > 0 and not self._mode.autocommit:
             await self.commit()
         self.session.mode = self._mode.with_autocommit(value)
@@ -230,15 +257,24 @@ class AsyncConnection(BaseConnection[R]):
         """Return a block that commits at its end, or rolls back after an error.
 
         Inside another transaction it is a savepoint.
+
+        At its end it raises the errors of `commit`.
         """
         return _AsyncTransaction(self)
 
     def pipeline(self) -> AbstractAsyncContextManager[None]:
-        """Return a block in which writes wait for the commit: they have no results, and their errors come then."""
+        """Return a block in which writes wait for the commit: they have no results, and their errors come then.
+
+        Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
+        """
         return _Awaited(pipelining(self.session))
 
     async def close(self) -> None:
-        """Close the connection. A second call does nothing."""
+        """Close the connection. A second call does nothing.
+
+        It rolls back an open transaction. If that loses writes, and the connection has never committed or rolled
+        back, it warns with UncommittedWarning. Later statements raise ProgrammingError.
+        """
         if not self.closed:
             self._check_loop()
         session = self._detach()
@@ -349,6 +385,8 @@ def connect(options: Options[R]) -> Connecting[R]:
     """Open a connection in the running event loop. Nothing is sent before it is needed.
 
     Write `await connect(...)`, or `async with connect(...) as connection`, which closes it at its end.
+
+    Raises InterfaceError if an option is not valid.
     """
     return Connecting(options)
 

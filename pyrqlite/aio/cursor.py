@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
     from pyrqlite.aio.connection import AsyncConnection
 
+__all__ = ["AsyncCursor"]
+
 # A read from a local file waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
 _lets_others_run = cycle([False] * 63 + [True])
 
@@ -43,10 +45,12 @@ class AsyncCursor(BaseCursor[R]):
         `parameters`: a sequence for `?`, `?1` and `:1`, a mapping for `:name`, `@name` and `$name`.
         `queue=True` hands a write to the node's queue: there is no result, and no promise that it is durable;
         with `wait=True` the call returns once the write was applied. `options` replace those of the connection
-        for this call.
+        for this call; `timeout` and `freshness` are in seconds.
 
         Raises ProgrammingError, before anything is sent, for more than one statement and for parameters that do
         not fit; IntegrityError, OperationalError and the other errors of PEP 249 if the statement fails.
+        Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
+        has to run again.
         """
         if self._connection.options.local is not None and next(_lets_others_run):
             await asyncio.sleep(0)
@@ -61,11 +65,16 @@ class AsyncCursor(BaseCursor[R]):
         """Run one INSERT, UPDATE or DELETE for each set of parameters and return this cursor.
 
         They are one request: all are applied, or none. `rowcount` is the sum of all.
+
+        Raises ProgrammingError for a query. The options and the other errors are those of `execute`.
         """
         return await self._connection.run(self._executemany(operation, seq_of_parameters, options))
 
     async def executescript(self, sql_script: str) -> Self:
-        """Run the statements of a script and return this cursor. All are applied, or none."""
+        """Run the statements of a script and return this cursor. All are applied, or none.
+
+        Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
+        """
         return await self._connection.run(self._executescript(sql_script))
 
     def __aiter__(self) -> Self:

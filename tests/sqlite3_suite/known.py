@@ -67,7 +67,7 @@ FAILING = {
         *.test_uninit_operations *_constructor_call_check *.test_connection_bad_reinit""",
     "the error for a wrong argument has another class, text or code": """
         *.test_bad_target_in_transaction *.test_bad_target_same_connection
-        *.test_database_source_name *.test_connection_bad_limit_category
+        *.test_database_source_name
         *.test_connection_init_bad_isolation_level *.test_invalid_isolation_level_type
         *.test_set_isolation_level *.test_cursor_wrong_class *.test_invalid_factory
         *.test_fake_cursor_class *.test_execute_non_iterable *.test_error_code_on_exception

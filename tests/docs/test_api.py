@@ -1,0 +1,50 @@
+"""The API page has every public name, and no other."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from importlib import import_module
+from pathlib import Path
+from pkgutil import resolve_name, walk_packages
+
+import pytest
+
+import pyrqlite
+
+PAGE = (Path(__file__).parents[2] / "docs/api.md").read_text()
+DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULTILINE)
+WITH_MEMBERS = re.findall(r"autoclass:: (\S+)\n +:members:", PAGE)
+# The interfaces of `sqlite3` and of version 2 have pages of their own.
+KEPT = {"sqlite3", "dbapi2", "connections", "cursors", "constants", "exceptions", "extensions"}
+# These import the package of the same name.
+OPTIONAL = {"harlequin", "opentelemetry"}
+MODULES = [
+    found.name
+    for found in walk_packages(pyrqlite.__path__, "pyrqlite.")
+    if "._" not in found.name and found.name.removeprefix("pyrqlite.") not in KEPT
+]
+
+
+@pytest.mark.parametrize("module", ["pyrqlite", *MODULES])
+def test_the_page_has_what_a_module_exports(module: str) -> None:
+    package, _, last = module.rpartition(".")
+    if last in OPTIONAL:
+        pytest.importorskip(last)
+    exported = set(import_module(module).__all__)
+    by_its_package = set(import_module(package).__all__) if package else set()
+    documented = {
+        name.rpartition(".")[2] for name in DOCUMENTED if name.rpartition(".")[0] == module
+    }
+    if not hasattr(import_module(module), "__path__"):
+        exported -= by_its_package
+    assert documented == exported
+
+
+@pytest.mark.parametrize("name", WITH_MEMBERS)
+def test_methods_have_docstrings(name: str) -> None:
+    """The page leaves out those that have none."""
+    members = inspect.getmembers(
+        resolve_name(name), lambda each: inspect.isfunction(each) or isinstance(each, property)
+    )
+    assert [key for key, each in members if key[0] != "_" and not inspect.getdoc(each)] == []
