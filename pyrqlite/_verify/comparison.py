@@ -46,15 +46,17 @@ def verify(
     """Compare what all nodes of a cluster hold with what its leader holds.
 
     Args:
-        target: as in `pyrqlite.connect`, and so are the other `options`. With `discovery=False` only the nodes
-            that the target names are compared.
-        tables: compare these only.
-        most_rows: how many rows that differ to keep of each table; all are counted.
-        wait: how many seconds to wait for a node that is late in applying the log.
-        watch: for how many seconds to look for untracked tables that other programs write; 0 does not look.
+
+    - target: as in `pyrqlite.connect`, and so are the other `options`. With `discovery=False` only the nodes
+      that the target names are compared.
+    - tables: compare these only.
+    - most_rows: how many rows that differ to keep of each table; all are counted.
+    - wait: how many seconds to wait for a node that is late in applying the log.
+    - watch: for how many seconds to look for untracked tables that other programs write; 0 does not look.
 
     Raises:
-        pyrqlite.OperationalError: the leader cannot be reached, or the user lacks a permission.
+
+    - pyrqlite.OperationalError: the leader cannot be reached, or the user lacks a permission.
     """
     resolved = resolve(Options(target, **{**options, "autocommit": True}))
     with ExitStack() as stack:

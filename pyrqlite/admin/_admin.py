@@ -31,9 +31,10 @@ class Admin:
     node that is asked waits for other nodes. `node`, a URL or a NodeInfo, says which node to ask.
 
     Raises:
-        AccessDeniedError: the user lacks a permission; the message and `permission` say which.
-        NoLeaderError: there is no leader, and the call needs one.
-        OperationalError: no node answered.
+
+    - AccessDeniedError: the user lacks a permission; the message and `permission` say which.
+    - NoLeaderError: there is no leader, and the call needs one.
+    - OperationalError: no node answered.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -85,8 +86,9 @@ class Admin:
         """Transfer the leadership to the node with the id `to`, or to any, and with `wait` wait for it.
 
         Raises:
-            ProgrammingError: no node has this id, or it leads already.
-            OutcomeUnknownError: the response was lost; another node may lead now.
+
+        - ProgrammingError: no node has this id, or it leads already.
+        - OutcomeUnknownError: the response was lost; another node may lead now.
         """
         self._run(_operations.step_down(self._session, to, wait, timeout))
 
@@ -94,7 +96,8 @@ class Admin:
         """Remove a node from the cluster. It keeps running, and answers reads with its old data.
 
         Raises:
-            ProgrammingError: no node has this id.
+
+        - ProgrammingError: no node has this id.
         """
         self._run(_operations.remove_node(self._session, id, wait, timeout))
 
@@ -113,7 +116,8 @@ class Admin:
         Transactions then see these writes as they see the driver's own.
 
         Raises:
-            ProgrammingError: there is no such table.
+
+        - ProgrammingError: there is no such table.
         """
         self._run(_operations.change_schema(self._session, tracking.track(table)))
 
@@ -139,18 +143,20 @@ class Admin:
         """Copy the database to a file, and return the number of bytes.
 
         Args:
-            file: a path, or an open binary file. A file at this path is replaced only by a complete backup.
-            fmt: `binary` (a SQLite file), `delete` (a SQLite file that is not in WAL mode) or `sql`.
-            vacuum: leave out free pages; only for `binary`, and not in WAL mode.
-            compress: compress the backup with gzip.
-            tables: copy only these tables; only for `sql`.
-            progress: is called with the number of bytes so far, and the total or None.
-            node: copy the data of this node, which may be older than the leader's.
+
+        - file: a path, or an open binary file. A file at this path is replaced only by a complete backup.
+        - fmt: `binary` (a SQLite file), `delete` (a SQLite file that is not in WAL mode) or `sql`.
+        - vacuum: leave out free pages; only for `binary`, and not in WAL mode.
+        - compress: compress the backup with gzip.
+        - tables: copy only these tables; only for `sql`.
+        - progress: is called with the number of bytes so far, and the total or None.
+        - node: copy the data of this node, which may be older than the leader's.
 
         Raises:
-            OperationalError: the backup is not complete.
-            ProgrammingError: one of `tables` does not exist.
-            NotSupportedError: SQL would not restore this database.
+
+        - OperationalError: the backup is not complete.
+        - ProgrammingError: one of `tables` does not exist.
+        - NotSupportedError: SQL would not restore this database.
         """
         form = _backups.BackupFormat(fmt, vacuum, compress, tables)
         with open_target(file) as target:
@@ -171,14 +177,16 @@ class Admin:
         """Replace the complete database by a SQLite file, or run a file of SQL.
 
         Args:
-            file: a path or an open binary file; it may be compressed with gzip.
-            check: check a SQLite file for damage first, since a damaged one stops every node.
-            progress: is called with the number of bytes so far, and the total.
+
+        - file: a path or an open binary file; it may be compressed with gzip.
+        - check: check a SQLite file for damage first, since a damaged one stops every node.
+        - progress: is called with the number of bytes so far, and the total.
 
         Raises:
-            ProgrammingError: the file is not SQLite's and not SQL, or not complete; nothing was sent.
-            NotSupportedError: the SQL would change the server's connection for good; nothing was sent.
-            OutcomeUnknownError: the response was lost; the message says what may have happened.
+
+        - ProgrammingError: the file is not SQLite's and not SQL, or not complete; nothing was sent.
+        - NotSupportedError: the SQL would change the server's connection for good; nothing was sent.
+        - OutcomeUnknownError: the response was lost; the message says what may have happened.
         """
         _operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:

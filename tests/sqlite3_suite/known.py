@@ -53,6 +53,8 @@ FAILING = {
         *.test_recursive_cursor_use""",
     "a method that has no effect, or is not supported, does not look whether the connection is closed": """
         *.test_closed_create_* *.test_closed_set_* *.test_interrupt_on_closed_db""",
+    "a dump has other statements, so that a cluster can load it and keeps its other tables": """
+        *.test_dump_autoincrement *.test_dump_virtual_tables""",
     "a copy has only what is committed": "*.test_table_dump *.test_table_dump_filter",
     "a copy is complete before the callback of backup() is called, and has free pages": """
         BackupTests.test_modifying_progress BackupTests.test_progress""",
