@@ -243,7 +243,7 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
 
 def checked_notes(
     session: Session,
-    writes: frozenset[str],
+    writes: frozenset[Region],
     observed: Mapping[Region, int],
     inserted: str | None = None,
     *,

@@ -1,24 +1,32 @@
-"""Find the read set and the write set of a statement."""
+"""Find the read set and the write set of a statement.
+
+The footprint gives its tables, and whole tables are always right. The statements that ORMs send most get narrower
+regions, so that clients who use other rows do not conflict: INSERT of values, UPDATE and DELETE by key, and SELECT
+by a key or a lookup column, also with joins.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import permutations
 from typing import NamedTuple
 
 from pyrqlite._plan.clauses import (
     Cells,
     Equality,
-    JoinedTable,
-    clauses_of,
-    has_query,
-    shows_rowid,
-    sources_in,
+    assigned_cells,
+    equalities,
+    has_subquery,
+    inserted_rows,
+    names_in,
+    uses_implicit_rowid,
 )
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import (
     ANYTHING,
     EVERYTHING,
     SCHEMA,
+    Partition,
     Region,
     bucket,
     bucket_in,
@@ -27,372 +35,423 @@ from pyrqlite._plan.regions import (
     lookup_columns,
 )
 from pyrqlite._protocol.messages import Item, item
-from pyrqlite._sql.ddl import query_of_create
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.types import Value
 
-# If a statement has more rows, the whole table is named.
+# If a statement has more rows, it gets the whole table.
 MOST_KEYS = 100
 
 
-# Finds the names of a statement and its values for a schema.
-FindAccess = Callable[[Schema | None], "Access"]
-
-
 class Access(NamedTuple):
-    """The names of what a statement reads and writes. Of `tables` those in `written` are written; "*" if unknown.
-
-    `keys` is a query for the keys and joined values that the statement reads too; `prefixes` make names of the
-    buckets in its columns. `inserted` is the table of a single new row whose key SQLite makes.
-    """
+    """What a statement reads and writes with given values."""
 
     read_set: frozenset[Region]
     write_set: frozenset[Region]
-    tables: frozenset[str]
-    written: frozenset[str]
-    keys: Item | None = None
-    prefixes: tuple[str, ...] = ()
-    inserted: str | None = None
+    tables: frozenset[str]  # read or written, folded; with EVERYTHING if they are unknown
+    written: frozenset[str]  # those of them that it writes
+    keys: Item | None = None  # a query for the keys and joined values that it reads too
+    partitions: tuple[Partition, ...] = ()  # one for each column of that query
+    inserted: str | None = None  # the table of a single new row whose key SQLite makes
 
     @property
     def wide(self) -> frozenset[Region]:
-        """The names for any row of its tables."""
+        """The read set for any row of its tables."""
         if EVERYTHING in self.tables:
             return frozenset({ANYTHING})
-        return frozenset(Region.whole_table(table) for table in self.tables)
+        return frozenset(map(Region.whole_table, self.tables))
 
     def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[Region]:
-        """Return `reads` with the names for these rows of the query `keys`."""
-        cells = (cell for row in rows for cell in zip(self.prefixes, row, strict=True))
-        found = {(prefix, bucket(value)) for prefix, value in cells if value is not None}
-        if len(rows) > MOST_KEYS or any(number is None for _, number in found):
+        """Return the complete read set, given the rows of the query `keys`."""
+        if len(rows) > MOST_KEYS:
             return self.wide
-        return self.read_set | {Region(f"{prefix}{number}") for prefix, number in found}
+        regions = set()
+        for row in rows:
+            for partition, value in zip(self.partitions, row, strict=True):
+                if (number := bucket(value)) is not None:
+                    regions.add(partition.region(number))
+                elif value is not None:
+                    return self.wide
+        return self.read_set | regions
 
+
+# Finds the access of a statement and its values again, for another schema.
+FindAccess = Callable[[Schema | None], Access]
+# Finds a narrow access by the values of a statement; None if these values allow none.
+_Narrow = Callable[[Sequence[Value]], Access | None]
 
 _ALL = frozenset({EVERYTHING})
+_NOTHING = frozenset[Region]()
 UNKNOWN = Access(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
-# The names of DDL, and of what does not depend on the schema.
+# The access of DDL, and of PRAGMA, ANALYZE and REINDEX.
 DEFINITION = Access(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
-# The names of a read that only DDL can change.
-ONLY_SCHEMA = Access(_ALL, frozenset(), frozenset({"sqlite_master"}), frozenset())
+# The access of a read that only DDL can change.
+ONLY_SCHEMA = Access(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHING)
+
+
+class AccessPlan(NamedTuple):
+    """What is known about the access of a statement before its values are."""
+
+    wide: Access  # whole tables
+    narrow: _Narrow | None = None
 
 
 def access_of(statement: Statement, values: Sequence[Value], schema: Schema | None) -> Access:
-    """Return the names for a statement with these values, as the application gave them."""
-    found = _analysis_of(statement, schema)
-    return (found.narrow(values) if found.narrow is not None else None) or found.wide
+    """Return the access of a statement with these values, as the application gave them."""
+    wide, narrow = plan_access(statement, schema)
+    return wide if narrow is None else narrow(values) or wide
 
 
 def access_of_many(
     statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
 ) -> Access:
-    """Return the names for a statement that runs for each of these rows."""
+    """Return the access of a statement that runs for each of these rows."""
     if len(rows) == 1:
         return access_of(statement, rows[0], schema)
-    wide, narrow = _analysis_of(statement, schema)
+    wide, narrow = plan_access(statement, schema)
     if narrow is None:
         return wide
-    reads, writes = wide.read_set, wide.write_set
-    if len(rows) <= MOST_KEYS:
-        each = [narrow(row) or wide for row in rows]
-        reads = frozenset[Region]().union(*(names.read_set for names in each))
-        writes = frozenset[Region]().union(*(names.write_set for names in each))
-        writes |= {
-            Region.unspecified_rows(names.inserted) for names in each if names.inserted is not None
-        }
-    elif statement.verb == "INSERT":  # it reads only if it may leave the keys to SQLite
-        reads = (narrow([None] * statement.placeholders.count) or wide).read_set
-    return wide._replace(read_set=reads, write_set=writes)
+    if len(rows) > MOST_KEYS:
+        if statement.verb != "INSERT":
+            return wide
+        # An INSERT reads only if it may leave the keys to SQLite.
+        with_nulls = narrow([None] * statement.placeholders.count) or wide
+        return wide._replace(read_set=with_nulls.read_set)
+    read_set: set[Region] = set()
+    write_set: set[Region] = set()
+    for row in rows:
+        access = narrow(row) or wide
+        read_set |= access.read_set
+        write_set |= access.write_set
+        if access.inserted is not None:  # SQLite tells only the last key that it has made
+            write_set.add(Region.unspecified_rows(access.inserted))
+    return wide._replace(read_set=frozenset(read_set), write_set=frozenset(write_set))
 
 
-class _Analysis(NamedTuple):
-    """The names for whole tables, and a function that finds finer ones by the values; None if there is none."""
-
-    wide: Access
-    narrow: Callable[[Sequence[Value]], Access | None] | None = None
-
-
-def _analysis_of(statement: Statement, schema: Schema | None) -> _Analysis:
+def plan_access(statement: Statement, schema: Schema | None) -> AccessPlan:
+    """Return what follows from a statement and a schema for any values."""
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
-        # Also PRAGMA, ANALYZE, REINDEX: they do not depend on the schema.
-        if statement.verb == "ALTER" and (rename := statement.find("RENAME")):
-            old = fold(statement.tokens[rename - 1].name)  # other clients still note this name
-            return _Analysis(
-                DEFINITION._replace(read_set=DEFINITION.read_set | {Region.whole_table(old)})
+        return AccessPlan(_access_of_definition(statement.tree))
+    return AccessPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
+
+
+def _access_of_definition(node: tree.Node) -> Access:
+    match node:
+        case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
+            # Until the commit, other clients write the regions of the old name.
+            return DEFINITION._replace(
+                read_set=DEFINITION.read_set | {Region.whole_table(name.folded)}
             )
-        copies_rows = query_of_create(statement) is not None
-        return _Analysis(
-            DEFINITION._replace(read_set=UNKNOWN.read_set) if copies_rows else DEFINITION
-        )
-    if schema is None:
-        return _Analysis(UNKNOWN)
-    return _analyse(statement, schema)
+        case tree.CreateTableAs() | tree.Unknown():
+            return DEFINITION._replace(read_set=UNKNOWN.read_set)
+    return DEFINITION
 
 
 @cached_by_schema
-def _analyse(statement: Statement, schema: Schema) -> _Analysis:
-    text = statement.text
-    returning = statement.returning
-    returns_query = returning is not None and has_query(statement.tokens[returning:])
-    if returning is not None and not returns_query:
-        text = statement.without_returning  # older SQLites do not know it
-    found = footprint(text, schema)
+def _plan_rows(statement: Statement, schema: Schema) -> AccessPlan:
+    found = footprint(statement, schema)
     if found is None:
-        return _Analysis(UNKNOWN)
+        return AccessPlan(UNKNOWN)
     tables = found.read | found.written
-    wide = Access(
-        frozenset(Region.whole_table(name) for name in tables),
-        frozenset(Region(f"{name}{mark}") for name in found.written for mark in "*!"),
-        tables,
-        found.written,
-    )
-    if not found.is_direct or statement.main or returns_query:
-        return _Analysis(wide)
-    if statement.verb != "INSERT" and any(_uses_rowid(statement, schema.table(t)) for t in tables):
-        return _Analysis(wide)
-    if statement.verb == "SELECT":
-        start, where = statement.find("FROM"), statement.find("WHERE")
-        if start is None or where is None or has_query(statement.tokens[1:]):
-            return _Analysis(wide)
-        sources = sources_in(statement.tokens[start + 1 : where], schema)
-        if not sources:
-            return _Analysis(wide)
-        narrow = _Narrow(statement, sources[0].table, found, wide, schema)
-        return _Analysis(wide, narrow.select(sources, where))
-    table = schema.table(*found.written) if found.written else None
-    if table is None or table.kind != "table":
-        return _Analysis(wide)
-    return _Analysis(wide, _Narrow(statement, table, found, wide, schema).find())
+    read_set = frozenset(map(Region.whole_table, tables))
+    write_set = {
+        *map(Region.whole_table, found.written),
+        *map(Region.unspecified_rows, found.written),
+    }
+    wide = Access(read_set, frozenset(write_set), tables, found.written)
+    return AccessPlan(wide, _narrow(statement.tree, schema, found, wide))
 
 
-def _uses_rowid(statement: Statement, table: Table | None) -> bool:
-    """Return whether a statement uses a rowid that is not a column. That of a new row depends on all others."""
-    if table is None or table.rowid_column is not None:
-        return False
-    return any(table.is_rowid(token.name) for token in statement.tokens)
-
-
-class _Narrow:
-    """Finds the finer names of one statement."""
-
-    def __init__(
-        self, statement: Statement, table: Table, found: Footprint, wide: Access, schema: Schema
-    ) -> None:
-        self.statement = statement
-        self.tokens = statement.tokens
-        self.table = table
-        self.name = fold(table.name)
-        self.footprint = found
-        self.wide = wide
-        self.key = key_column(table)
-        self.columns = lookup_columns(table)
-        self.clauses = clauses_of(statement, schema, table)
-
-    def find(self) -> Callable[[Sequence[Value]], Access | None] | None:
-        """Return a function that finds the names of a write by the values; None if it has no finer ones."""
-        verb = self.statement.verb
-        if verb == "INSERT":
-            return self._insert()
-        if verb in ("UPDATE", "DELETE"):
-            return self._change()
+def _narrow(node: tree.Node, schema: Schema, found: Footprint, wide: Access) -> _Narrow | None:
+    # Views, triggers, cascades and subqueries use rows that the statement's condition does not describe.
+    if not found.is_direct or has_subquery(node):
         return None
-
-    # INSERT
-
-    def _insert(self) -> Callable[[Sequence[Value]], Access | None] | None:
-        rows = self.clauses.rows
-        if rows is None or shows_rowid(self.statement, self.table):
-            return None
-        key = () if self.key is None else (fold(self.key.name),)
-        cells = [row.get(name) for row in rows for name in (*key, *self.columns)]
-        if all(cell is None or cell.number is None for cell in cells):
-            names = self._inserted(rows, ())
-            return lambda values: names
-        return lambda values: self._inserted(rows, values)
-
-    def _inserted(self, rows: Sequence[Cells], values: Sequence[Value]) -> Access:
-        key = self.key
-        # It reads nothing that needs validation: the commit itself shows whether it succeeds.
-        reads: frozenset[Region] = frozenset()
-        writes = {Region.whole_table(self.name)}
-        inserted = None
-        for row in rows:
-            operand = row.get(fold(key.name)) if key is not None else None
-            value = operand.value(values) if operand is not None else None
-            number = bucket_in(key, value) if key is not None else None
-            if number is not None:
-                writes.add(Region(f"{self.name}:{number}"))
-            elif key is not None and key is self.table.rowid_column and value is None:
-                reads = frozenset(
-                    {Region.whole_table(self.name)}
-                )  # the new key depends on the others
-                inserted = self.name
-            else:
-                writes.add(Region.unspecified_rows(self.name))
-            writes.update(self._column_names(row, values))
-        if inserted is not None and len(rows) > 1:
-            return self.wide._replace(read_set=reads)
-        # This runs for every INSERT, and _replace() takes three times as long.
-        wide = self.wide
-        return Access(reads, frozenset(writes), wide.tables, wide.written, inserted=inserted)
-
-    def _column_names(self, row: Cells, values: Sequence[Value]) -> Iterator[Region]:
-        """Yield the names for the new values of named columns."""
-        for name in row.keys() & self.columns.keys():
-            operand = row[name]
-            value = operand.value(values) if operand is not None else None
-            if operand is not None and value is None:
-                continue  # NULL equals nothing
-            number = bucket_in(self.columns[name], value)
-            yield (
-                Region.unspecified_rows(self.name)
-                if number is None
-                else Region(f"{self.name}.{name}:{number}")
-            )
-
-    # SELECT
-
-    def select(
-        self, sources: Sequence[JoinedTable], where: int
-    ) -> Callable[[Sequence[Value]], Access | None] | None:
-        """Do the same as `find` for a query, whose first table is this one.
-
-        The query for its keys has only one equality for each table, and LEFT JOINs. So it finds all rows that may
-        take part, and the values that have no partner yet.
-        """
-        first, *joined = sources
-        # WINDOW is no keyword everywhere: a column may have this name.
-        stop = self.statement.find("GROUP", "HAVING", "ORDER", "LIMIT", start=where)
-        found = self._equality(where + 1, stop, {first.alias})
-        if found is None or self.key is None:
-            return None
-        if joined and any(self.table.is_rowid(token.name) for token in self.tokens[where:]):
-            return None  # it may be a column of another table
-        cells = [] if found.column is self.key else [(f"{self.name}:", first.alias, self.key)]
-        earlier = {first.alias: self.table}
-        text = f"{quote_name(self.table.name)} {quote_name(first.alias)}"
-        for source in joined:
-            join = _join(source, earlier)
-            if join is None:
-                return None
-            text += join[0]
-            cells += join[1]
-            earlier[source.alias] = source.table
-        # Without CAST a column may hold an infinite number, which the server cannot send.
-        items = (f"CAST({_qualified(alias, c.name)} AS {c.affinity})" for _, alias, c in cells)
-        text = (
-            f"SELECT {', '.join(items)} FROM {text} WHERE {_qualified(first.alias, found.column.name)} "
-            f"IN ({','.join('?' * len(found.operands))}) LIMIT {MOST_KEYS + 1}"
-        )
-        prefixes = tuple(prefix for prefix, _, _ in cells)
-        tables, nothing = self.wide.tables, frozenset[Region]()
-        unnamed = {Region.unspecified_rows(table) for table in tables}
-
-        def names(values: Sequence[Value]) -> Access | None:
-            reads = self._rows_by(found, values)
-            if reads is None:
-                return None
-            if not prefixes:
-                return Access(reads, nothing, tables, nothing)
-            bound = bind_stored([operand.value(values) for operand in found.operands])
-            if bound.templates:
-                return None  # the server would take a text for a blob
-            return Access(
-                reads | unnamed, nothing, tables, nothing, item(text, bound.values), prefixes
-            )
-
-        return names
-
-    def _rows_by(self, found: Equality, values: Sequence[Value]) -> frozenset[Region] | None:
-        """Return the names for the rows that have one of the values in the column."""
-        column = found.column
-        finer = "" if column is self.key else f".{fold(column.name)}"
-        names = {Region.unspecified_rows(self.name)}
-        for operand in found.operands:
-            number = bucket_in(column, operand.value(values))
-            if number is None:
-                return None
-            names.add(Region(f"{self.name}{finer}:{number}"))
-        return frozenset(names)
-
-    # UPDATE and DELETE
-
-    def _change(self) -> Callable[[Sequence[Value]], Access | None] | None:
-        tokens, statement = self.tokens, self.statement
-        key, where = self.key, statement.find("WHERE")
-        if (
-            key is None
-            or where is None
-            or statement.find("FROM", "LIMIT", "ORDER", start=3) is not None
-            or has_query(tokens)
-            or self.table.text.resolves_conflicts
+    match node:
+        case tree.Query():
+            return _narrow_query(node, schema, wide)
+        case tree.Insert(target=target):
+            table = _ordinary_table(target.name, target.alias, schema)
+            return None if table is None else _narrow_insert(node, table, wide)
+        case (
+            tree.Update(target=target, from_=None, limit=None)
+            | tree.Delete(target=target, limit=None)
         ):
-            return None
-        found = self._equality(where + 1, statement.returning, {self.name}, only_key=True)
-        if found is None:
-            return None
-        if statement.verb == "DELETE":
-            return lambda values: self._changed(found, {}, values)
-        changes = self.clauses.changes
-        # If more columns are set than the text says, a foreign key refers to the same table.
-        if (
-            changes is None
-            or sorted(changes) != list(self.footprint.updated)
-            or fold(key.name) in changes
-        ):
-            return None
-        return lambda values: self._changed(found, changes, values)
-
-    def _changed(self, found: Equality, changes: Cells, values: Sequence[Value]) -> Access | None:
-        rows = self._rows_by(found, values)
-        if rows is None:
-            return None
-        names = {Region.whole_table(self.name)} | (rows - {Region.unspecified_rows(self.name)})
-        names.update(self._column_names(changes, values))
-        return Access(rows, frozenset(names), self.wide.tables, self.wide.written)
-
-    def _equality(
-        self, start: int, stop: int | None, aliases: set[str], *, only_key: bool = False
-    ) -> Equality | None:
-        """Return an equality of the key, else one of another named column."""
-        found = [*self.clauses.equalities(start, stop, aliases)]
-        by_key = [each for each in found if each.column is self.key]
-        others = [each for each in found if fold(each.column.name) in self.columns]
-        return next(iter(by_key if only_key else [*by_key, *others]), None)
-
-
-def _join(
-    source: JoinedTable, earlier: Mapping[str, Table]
-) -> tuple[str, list[tuple[str, str, Column]]] | None:
-    """Return the JOIN for a query of keys, and the columns that name its rows, each with a prefix and an alias.
-
-    None unless the key or a named column of the table equals a column of an `earlier` one.
-    """
-    table, name, key = source.table, fold(source.table.name), key_column(source.table)
-    for link in source.links:
-        own, other = (link[:2], link[2:]) if link[0] == source.alias else (link[2:], link[:2])
-        if key is None or own[0] != source.alias or own[0] in earlier or other[0] not in earlier:
-            continue
-        column = key if own[1] == fold(key.name) else lookup_columns(table).get(own[1])
-        partner = earlier[other[0]].column(other[1])
-        if column and partner and _compares_unchanged(earlier[other[0]], partner, column):
-            # The sides keep their order: the left one gives the collation.
-            condition = f"{_qualified(*link[:2])} = {_qualified(*link[2:])}"
-            text = f" LEFT JOIN {quote_name(name)} {quote_name(source.alias)} ON {condition}"
-            if column is key:
-                return text, [(f"{name}:", other[0], partner)]
-            return text, [(f"{name}.{own[1]}:", other[0], partner), (f"{name}:", own[0], key)]
+            table = _ordinary_table(target.name, target.alias, schema)
+            return None if table is None else _narrow_change(node, table, found, wide)
     return None
 
 
-def _compares_unchanged(table: Table, column: Column, named: Column) -> bool:
-    """Return whether a column of this table equals a named one only if their values share a bucket."""
-    return column.affinity == named.affinity and has_buckets(table, column)
+class _TableRegions:
+    """The regions of a table that a statement uses."""
+
+    def __init__(self, table: Table, alias: str) -> None:
+        self.table = table
+        self.name = fold(table.name)
+        self.alias = alias  # its folded name in the statement
+        self.key = key_column(table)
+        self.lookups = lookup_columns(table)
+        self.whole = Region.whole_table(self.name)
+        self.unspecified = Region.unspecified_rows(self.name)
+        # By the names of their columns, as the table spells them.
+        self.partitions = {
+            column.name: Partition.by_column(self.name, name)
+            for name, column in self.lookups.items()
+        }
+        if self.key is not None:
+            self.partitions[self.key.name] = Partition.by_key(self.name)
+
+    def of_value(self, column: Column, value: Value) -> Region:
+        """Return the region of the rows with this value; `unspecified` if SQLite may convert the value."""
+        number = bucket_in(column, value)
+        return self.unspecified if number is None else self.partitions[column.name].region(number)
+
+    def matching(self, equality: Equality, values: Sequence[Value]) -> frozenset[Region] | None:
+        """Return the regions of the rows that meet an equality; None if they may be anywhere."""
+        regions = {self.of_value(equality.column, each.value(values)) for each in equality.operands}
+        return None if self.unspecified in regions else frozenset(regions)
+
+    def entered(self, cells: Cells, values: Sequence[Value]) -> Iterator[Region]:
+        """Yield the regions that a row enters with new values. Without them it would be a phantom to a lookup."""
+        for name in cells.keys() & self.lookups.keys():
+            operand = cells[name]
+            if operand is None:
+                yield self.unspecified
+            elif (value := operand.value(values)) is not None:  # NULL equals nothing
+                yield self.of_value(self.lookups[name], value)
+
+    def best_equality(self, where: tree.Expression | None) -> Equality | None:
+        """Return an equality of the key in a condition, else one of a lookup column."""
+        found = equalities(where, self.table, self.alias)
+        usable = (each for each in found if each.column.name in self.partitions)
+        return max(usable, key=lambda each: each.column is self.key, default=None)
+
+    @property
+    def sql(self) -> str:
+        """The table as an entry of FROM."""
+        return f"{quote_name(self.table.name)} {quote_name(self.alias)}"
+
+    def sql_of(self, column: Column) -> str:
+        """Return a reference to one of its columns."""
+        return f"{quote_name(self.alias)}.{quote_name(column.name)}"
 
 
-def _qualified(alias: str, column: str) -> str:
-    return f"{quote_name(alias)}.{quote_name(column)}"
+def _ordinary_table(
+    name: tree.ObjectName, alias: tree.Name | None, schema: Schema
+) -> _TableRegions | None:
+    """Return the regions of a table; None if the driver does not know how it compares and replaces rows."""
+    table = schema.table(name.folded)
+    if table is None or table.kind != "table" or isinstance(table.definition, tree.Unknown):
+        return None
+    return _TableRegions(table, (alias or name).folded)
+
+
+# Writes
+
+
+def _narrow_insert(insert: tree.Insert, target: _TableRegions, wide: Access) -> _Narrow | None:
+    rows = inserted_rows(insert, target.table)
+    if rows is None or uses_implicit_rowid(insert.returning, target.table):
+        return None
+    key = target.key
+    keys = [None if key is None else row[fold(key.name)] for row in rows]
+
+    def narrow(values: Sequence[Value]) -> Access | None:
+        # A duplicate needs no read set: the commit itself fails on it.
+        read_set, write_set, inserted = _NOTHING, {target.whole}, None
+        for row, operand in zip(rows, keys, strict=True):
+            value = None if operand is None else operand.value(values)
+            if key is None:
+                write_set.add(target.unspecified)
+            elif value is None and key is target.table.rowid_column:
+                # The key that SQLite makes depends on all others.
+                read_set, inserted = frozenset({target.whole}), target.name
+            else:
+                write_set.add(target.of_value(key, value))
+            write_set.update(target.entered(row, values))
+        if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
+            return wide._replace(read_set=read_set)
+        return Access(read_set, frozenset(write_set), wide.tables, wide.written, inserted=inserted)
+
+    operands = [*keys, *(row[name] for row in rows for name in target.lookups)]
+    if any(each is not None and each.number is not None for each in operands):
+        return narrow
+    constant = narrow(())
+    return lambda _: constant
+
+
+def _narrow_change(
+    write: tree.Update | tree.Delete, target: _TableRegions, found: Footprint, wide: Access
+) -> _Narrow | None:
+    equality = target.best_equality(write.where)
+    if equality is None or equality.column is not target.key:
+        return None
+    # ON CONFLICT REPLACE deletes rows with other keys.
+    if target.table.text.resolves_conflicts or uses_implicit_rowid(write, target.table):
+        return None
+    cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else {}
+    # A row with a new key would be a phantom to those who have looked for that key.
+    if cells is None or fold(equality.column.name) in cells:
+        return None
+    # If SQLite sets more columns than the text does, a foreign key cascades to other rows of this table.
+    if tuple(sorted(cells)) != found.updated:
+        return None
+
+    def narrow(values: Sequence[Value]) -> Access | None:
+        rows = target.matching(equality, values)
+        if rows is None:
+            return None
+        write_set = rows | {target.whole, *target.entered(cells, values)}
+        return Access(rows | {target.unspecified}, write_set, wide.tables, wide.written)
+
+    return narrow
+
+
+# Queries. A row that changes or leaves changes only the region of its key. So a query that finds rows in another
+# way also has to know their keys. The key query finds them. It has only one equality for each table, and LEFT
+# JOINs: it returns all rows that may take part, and the values that have no partner yet.
+
+
+class _KeyColumn(NamedTuple):
+    """A column of the key query."""
+
+    source: _TableRegions
+    column: Column
+    partition: Partition  # in which its values are read
+
+    @property
+    def sql(self) -> str:
+        """Its expression. Without CAST it may be an infinite number, which the server cannot send."""
+        return f"CAST({self.source.sql_of(self.column)} AS {self.column.affinity})"
+
+
+def _narrow_query(query: tree.Query, schema: Schema, wide: Access) -> _Narrow | None:
+    select = query.select
+    if select is None or select.from_ is None or select.where is None:
+        return None
+    sources = _sources(select.from_, schema)
+    if not sources or any(uses_implicit_rowid(query, source.table) for source, _ in sources):
+        return None
+    (first, _), *joined = sources
+    equality = first.best_equality(select.where)
+    if equality is None:
+        return None
+    if joined and any(map(first.table.is_rowid, names_in(select.where))):
+        return None  # such a name may be a column of another table
+    key_query = _key_query(first, equality, joined)
+    if key_query is None:
+        return None
+    text, partitions = key_query
+    unspecified = frozenset(source.unspecified for source, _ in sources)
+
+    def narrow(values: Sequence[Value]) -> Access | None:
+        rows = first.matching(equality, values)
+        if rows is None:
+            return None
+        keys = None
+        if partitions:
+            bound = bind_stored([operand.value(values) for operand in equality.operands])
+            if bound.templates:
+                return None  # the server would take a text for a blob
+            keys = item(text, bound.values)
+        return Access(rows | unspecified, _NOTHING, wide.tables, _NOTHING, keys, partitions)
+
+    return narrow
+
+
+# A table of FROM, and the condition of its ON.
+_Source = tuple[_TableRegions, tree.Expression | None]
+# RIGHT and FULL would show rows that the first table does not lead to.
+_JOIN_WORDS = frozenset({"INNER", "LEFT", "OUTER", "JOIN"})
+
+
+def _sources(from_: tree.From, schema: Schema) -> list[_Source]:
+    """Return the entries of FROM; none unless all are ordinary tables, with INNER and LEFT JOINs."""
+    found = []
+    for source in from_.sources:
+        if not isinstance(source.relation, tree.Table) or not _JOIN_WORDS.issuperset(source.join):
+            return []
+        table = _ordinary_table(source.relation.name, source.alias, schema)
+        if table is None:
+            return []
+        found.append((table, source.on))
+    return found
+
+
+def _key_query(
+    first: _TableRegions, equality: Equality, joined: Sequence[_Source]
+) -> tuple[str, tuple[Partition, ...]] | None:
+    """Return the key query, and the partitions of its columns; None if a table has no narrow regions.
+
+    If there are no partitions, the statement itself has all keys, and the query is not needed.
+    """
+    if first.key is None:
+        return None
+    columns = []
+    if equality.column is not first.key:
+        columns.append(_KeyColumn(first, first.key, Partition.by_key(first.name)))
+    tables, earlier = [first.sql], {first.alias: first}
+    for source, on in joined:
+        join = _join(source, on, earlier)
+        if join is None:
+            return None
+        clause, more_columns = join
+        tables.append(clause)
+        columns += more_columns
+        earlier[source.alias] = source
+    text = (
+        f"SELECT {', '.join(each.sql for each in columns)} FROM {' '.join(tables)} "
+        f"WHERE {first.sql_of(equality.column)} IN ({','.join('?' * len(equality.operands))}) "
+        f"LIMIT {MOST_KEYS + 1}"
+    )
+    return text, tuple(each.partition for each in columns)
+
+
+def _join(
+    source: _TableRegions, on: tree.Expression | None, earlier: Mapping[str, _TableRegions]
+) -> tuple[str, list[_KeyColumn]] | None:
+    """Return the JOIN and the columns that a table adds to the key query.
+
+    Return None unless its key or a lookup column equals a column of an `earlier` table.
+    """
+    if source.key is None or source.alias in earlier:
+        return None
+    for sides in _equal_columns(on, {**earlier, source.alias: source}):
+        for (own, column), (other, partner) in permutations(sides):
+            if own is not source or other is source or column.name not in source.partitions:
+                continue
+            if not _compares_unchanged(other.table, partner, column):
+                continue
+            columns = [_KeyColumn(other, partner, source.partitions[column.name])]
+            if column is not source.key:
+                columns.append(_KeyColumn(source, source.key, Partition.by_key(source.name)))
+            # The sides keep their order: the left one gives the collation.
+            condition = " = ".join(table.sql_of(each) for table, each in sides)
+            return f"LEFT JOIN {source.sql} ON {condition}", columns
+    return None
+
+
+def _equal_columns(
+    on: tree.Expression | None, sources: Mapping[str, _TableRegions]
+) -> Iterator[list[tuple[_TableRegions, Column]]]:
+    """Yield the two sides of each condition `a.x = b.y`."""
+
+    def resolve(side: tree.Expression) -> tuple[_TableRegions, Column] | None:
+        match side:
+            case tree.Reference(None, tree.Name(folded=alias), name) if alias in sources:
+                column = sources[alias].table.column(name.text)
+                return None if column is None else (sources[alias], column)
+        return None
+
+    for condition in tree.conjuncts(on):
+        match condition:
+            case tree.Binary(left, "=", right):
+                if (one := resolve(left)) and (other := resolve(right)):
+                    yield [one, other]
+
+
+def _compares_unchanged(table: Table, column: Column, other: Column) -> bool:
+    """Return whether a column of this table equals another one only if their values share a bucket."""
+    return column.affinity == other.affinity and has_buckets(table, column)

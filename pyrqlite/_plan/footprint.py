@@ -1,43 +1,45 @@
 """Find the tables that a statement reads and writes.
 
-SQLite itself reports them: the standard library's `sqlite3` compiles the statement for an empty copy of the schema,
-and calls an authorizer for each access, also by views, triggers and foreign keys.
+SQLite itself reports them: it compiles the statement for an empty copy of the schema, and calls an authorizer for
+each action, also for those of views, triggers and foreign keys.
 """
 
 from __future__ import annotations
 
-import json
-import re
-import sqlite3
-import weakref
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.schema_copy import copy_schema
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
-from pyrqlite._sql.tokens import significant
-
-_MISSING = re.compile(r"no such (function|collation sequence): (.+)")
-_MOST_MISSING = 100
-
-
-# The arguments of an authorizer: the action, two details, the database, and the view or trigger that does it.
-_Access = tuple[int, str | None, str | None, str | None, str | None]
+from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.statement import Statement
 
 
 class Footprint(NamedTuple):
-    """Names of tables, folded. `updated` are the columns that are set, in order.
-
-    A statement `is_direct` if it writes at most one table, once, and no view, trigger or foreign key reads or
-    writes anything else.
-    """
+    """The tables of a statement. All names are folded."""
 
     read: frozenset[str]
     written: frozenset[str]
-    updated: tuple[str, ...]
-    is_direct: bool
+    updated: tuple[str, ...]  # the columns that are set, sorted; as often as they are set
+    is_direct: bool  # it writes at most one table, once, and no view or trigger takes part
+
+
+class _Action(NamedTuple):
+    """What SQLite has reported to the authorizer."""
+
+    verb: str  # READ, INSERT, UPDATE, DELETE; empty for all else
+    table: str
+    column: str
+    is_indirect: bool  # a view, a common table or a trigger does it
+
+    @property
+    def is_write(self) -> bool:
+        """Whether it changes rows."""
+        return self.verb in ("INSERT", "UPDATE", "DELETE")
 
 
 class Footprints:
@@ -47,157 +49,134 @@ class Footprints:
 
     def __init__(self, schema: Schema) -> None:
         with_lock(self)
-        self._tables = schema.tables
-        self._accesses: list[_Access] = []
-        # The authorizer is only asked when a statement is compiled, so that none may come from a cache.
-        self._copy = sqlite3.connect(
-            ":memory:", isolation_level=None, cached_statements=0, check_same_thread=False
-        )
-        objects: list[Sequence[str | None]] = json.loads(schema.answers[0])
-        self._definitions: dict[str, list[str]] = {}  # of views, and of triggers by their tables
-        self._with_unknown_triggers: set[str] = set()
-        for kind, name, table, sql in sorted(objects, key=lambda found: found[0] != "table"):
-            is_own = kind == "trigger" and str(name).startswith(INTERNAL_PREFIX)
-            if sql is not None and not is_own and not str(name).startswith("sqlite_"):
-                # If this SQLite does not know a table or view, no statement with it compiles either.
-                if not self._compile(sql) and kind == "trigger":
-                    self._with_unknown_triggers.add(fold(str(table)))
-                if kind in ("view", "trigger"):
-                    self._definitions.setdefault(fold(str(table)), []).append(sql)
-        self._views = schema.views
-        self._foreign_keys = f"PRAGMA foreign_keys = {int(schema.enforces_foreign_keys)}"
-        self._compile(self._foreign_keys)
+        # The schema refers to this object. Without a reference back, both are freed at once.
+        self._tables, self._views, self._triggers = schema.tables, schema.views, schema.triggers
+        self._enforces_foreign_keys = schema.enforces_foreign_keys
+        self._copy = copy_schema(schema)
         # The server may have them off. Then the footprint is too large, never too small.
-        self._compile("PRAGMA recursive_triggers = ON")
-        self._copy.set_authorizer(_noting(self._accesses))
-        weakref.finalize(self, self._copy.close)
+        self._copy.connection.pragma("recursive_triggers", True)
+        self._actions: list[_Action] = []
+        self._copy.connection.authorizer = _recorder(self._actions)
+        # A write to one of these tables may reach an object that the copy lacks, and others through it.
+        self._opaque = {fold(each.table) for each in self._copy.missing}
+        for each in self._copy.missing:
+            table = schema.table(each.name)
+            if table is not None and table.kind == "table" and schema.enforces_foreign_keys:
+                self._opaque |= names_in(table.definition)  # its parents are among them
 
-    def _compile(self, text: str) -> bool:
-        """Compile a statement; False if this SQLite does not understand it."""
-        for _ in range(_MOST_MISSING):
-            self._accesses.clear()
-            try:
-                self._copy.execute(text).close()
-            except sqlite3.ProgrammingError:
-                return True  # the values of its parameters are missing: it was compiled before that
-            except sqlite3.Error as error:
-                if not self._add_missing(str(error)):
-                    return False
-            else:
-                return True
-        return False
-
-    def _add_missing(self, error: str) -> bool:
-        """Add the function or collation that is missing: the server may have it from an extension."""
-        missing = _MISSING.match(error)
-        if missing is None:
-            return False
-        if missing[1] == "function":
-            self._copy.create_function(missing[2], -1, _nothing, deterministic=True)
-        else:
-            self._copy.create_collation(missing[2], _equal)
-        return True
-
-    def find(self, text: str) -> Footprint | None:
-        """Return the footprint of a statement; None if this SQLite does not understand it."""
+    def find(self, statement: Statement) -> Footprint | None:
+        """Return the footprint of a statement; None if this SQLite cannot tell it."""
         with self._lock:
-            if not self._compile(f"EXPLAIN {text}"):
-                return None
-            accesses = [*self._accesses]
-        # A table may have an empty name.
-        read = {fold(a[1]) for a in accesses if a[0] == sqlite3.SQLITE_READ and a[1] is not None}
-        writes = [a for a in accesses if a[0] in _WRITES]
-        updated = sorted(fold(a[2]) for a in writes if a[0] == sqlite3.SQLITE_UPDATE and a[2])
-        others = [a for a in writes if a[0] != sqlite3.SQLITE_UPDATE]
-        written = {fold(a[1]) for a in writes if a[1] is not None}
-        if written & self._with_unknown_triggers:
+            actions = self._compile(statement.text)
+        if actions is None:
             return None
-        read |= self._unreported(text, written)
+        writes = [each for each in actions if each.is_write]
+        written = {each.table for each in writes}
+        read = {each.table for each in actions if each.verb == "READ"}
+        read |= self._unreported(statement.tree, written)
         read |= {source for name in read for source in self._sources(name)}
+        # SQLite reports an UPDATE once for each column.
+        updated = sorted(each.column for each in writes if each.verb == "UPDATE")
+        write_count = sum(each.verb != "UPDATE" for each in writes) + bool(updated)
+        is_indirect = any(each.is_indirect for each in actions)
         return Footprint(
             frozenset(name for name in read if name in self._tables or _shows_schema(name)),
             frozenset(written),
             tuple(updated),
-            len(written) <= 1
-            and len(others) + bool(updated) <= 1
-            and all(a[4] is None for a in accesses),
+            is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
         )
 
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
         """Return the tables that a statement writes more often with foreign keys than without."""
-        writes = []
         with self._lock:
             try:
-                for setting in ("ON", "OFF"):
-                    self._compile(f"PRAGMA foreign_keys = {setting}")
-                    if not self._compile(f"EXPLAIN {text}"):
-                        return None
-                    writes.append(Counter(a[1] for a in self._accesses if a[0] in _WRITES))
+                self._copy.connection.pragma("foreign_keys", True)
+                enforced = self._compile(text)
+                self._copy.connection.pragma("foreign_keys", False)
+                ignored = self._compile(text)
             finally:
-                self._compile(self._foreign_keys)
-        return {fold(name) for name in writes[0] - writes[1] if name is not None}
+                self._copy.connection.pragma("foreign_keys", self._enforces_foreign_keys)
+        if enforced is None or ignored is None:
+            return None
+        return {each.table for each in Counter(enforced) - Counter(ignored) if each.is_write}
 
-    def _unreported(self, text: str, written: set[str]) -> set[str]:
+    def _compile(self, text: str) -> list[_Action] | None:
+        """Return all actions of a statement; None if they are not known."""
+        self._actions.clear()
+        stand_ins = self._copy.stand_ins
+        if not self._copy.accepts(f"EXPLAIN {text}"):
+            return None
+        if self._copy.stand_ins != stand_ins:  # the attempts without them have left actions too
+            return self._compile(text)
+        if any(each.is_write and each.table in self._opaque for each in self._actions):
+            return None
+        return [*self._actions]
+
+    def _unreported(self, node: tree.Node, written: set[str]) -> set[str]:
         """Return all names in a statement, its triggers and its views, if SQLite may not report all their reads."""
-        texts = [text, *(sql for name in written for sql in self._definitions.get(name, ()))]
-        if not self._views and not any(map(hides_reads, texts)):
+        triggers = [each.definition for name in written for each in self._triggers.get(name, ())]
+        nodes = reachable([node, *triggers], self._views_in)
+        if not any(map(hides_reads, nodes)):
             return set()
-        names: set[str] = set()
-        for sql in texts:
-            new = {fold(token.name) for token in significant(sql)} - names
-            names |= new
-            texts += [
-                each for name in new if name in self._views for each in self._definitions[name]
-            ]
-        return names if any(map(hides_reads, texts)) else set()
+        return {name for each in nodes for name in names_in(each)}
+
+    def _views_in(self, node: tree.Node) -> list[tree.Node]:
+        if not self._views:
+            return []
+        return [self._views[name].definition for name in names_in(node) if name in self._views]
 
     def _sources(self, name: str) -> Iterable[str]:
-        """Return the tables that a table depends on without an access that SQLite reports."""
+        """Return the tables that a table depends on without an action that SQLite reports."""
         table = self._tables.get(name)
         if name == "sqlite_sequence":
             return [other for other, table in self._tables.items() if table.autoincrement]
         if table is not None and table.kind == "virtual":  # its arguments may name others
-            names = {fold(token.name) for token in significant(table.sql)}
+            names = names_in(table.definition)
             return names if names.isdisjoint(self._views) else self._tables
         if table is not None and table.kind == "shadow":
             return [name.rpartition("_")[0]]
         return []
 
 
-def hides_reads(sql: str) -> bool:
-    """Return whether SQL may have a join by USING or NATURAL, or copy a table: SQLite reports neither."""
-    text = sql.upper()
-    return "USING" in text or "NATURAL" in text or ("INTO" in text and "SELECT" in text)
+def hides_reads(node: tree.Node) -> bool:
+    """Return whether SQL may join by USING or NATURAL, or copy a table: SQLite reports neither as a read."""
+    for each in node.walk(tree.Node):
+        match each:
+            case tree.Source(join=join, using=using) if using or "NATURAL" in join:
+                return True
+            case tree.Insert(query=tree.Query()) | tree.CreateVirtualTable() | tree.Unknown():
+                return True
+    return False
 
 
 def _shows_schema(name: str) -> bool:
     return name == "sqlite_master" or name.startswith("pragma_")
 
 
-def _noting(accesses: list[_Access]) -> Callable[..., int]:
-    """Return an authorizer that notes all accesses. It keeps no reference to the copy, which can be freed."""
+def _recorder(actions: list[_Action]) -> Callable[..., int]:
+    """Return an authorizer that records all actions. It keeps no reference to the copy, which can be freed."""
+    import apsw
 
-    def note(*access: Any) -> int:
-        accesses.append(access)
-        return sqlite3.SQLITE_OK
+    verbs = {
+        apsw.SQLITE_READ: "READ",
+        apsw.SQLITE_INSERT: "INSERT",
+        apsw.SQLITE_UPDATE: "UPDATE",
+        apsw.SQLITE_DELETE: "DELETE",
+    }
 
-    return note
+    def record(
+        code: int, table: str | None, column: str | None, _database: str | None, inside: str | None
+    ) -> int:
+        verb = verbs.get(code, "")
+        actions.append(_Action(verb, fold(table or ""), fold(column or ""), inside is not None))
+        return apsw.SQLITE_OK
+
+    return record
 
 
-_WRITES = (sqlite3.SQLITE_INSERT, sqlite3.SQLITE_UPDATE, sqlite3.SQLITE_DELETE)
-
-
-def _nothing(*_: object) -> None:
-    """Replace a function that only the server has. It is never called."""
-
-
-def _equal(_: str, __: str) -> int:
-    return 0
-
-
-def footprint(text: str, schema: Schema) -> Footprint | None:
-    """Return the footprint of a statement for this schema; None if SQLite does not understand it."""
-    return _footprints(schema).find(text)
+def footprint(statement: Statement, schema: Schema) -> Footprint | None:
+    """Return the footprint of a statement for this schema; None if SQLite cannot tell it."""
+    return _footprints(schema).find(statement)
 
 
 def written_by_foreign_keys(text: str, schema: Schema) -> set[str] | None:

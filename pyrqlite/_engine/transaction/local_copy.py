@@ -6,35 +6,44 @@ has all rows of such tables. A statement that uses no other table has the same r
 
 from __future__ import annotations
 
-import json
-import sqlite3
 import weakref
 from collections.abc import Sequence
-from typing import Any, Self
+from dataclasses import replace
+from typing import Self
 
 from pyrqlite._plan.access import DEFINITION, Access
+from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.footprint import hides_reads
 from pyrqlite._plan.regions import EVERYTHING
+from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._sql.identifiers import fold, quote_text
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.types import Value
 
-# IF NOT EXISTS may name a table that is there.
-_NEED_NO_ROWS = (sqlite3.SQLITE_CREATE_TABLE, sqlite3.SQLITE_CREATE_VIEW)
-_ERRORS = (sqlite3.Error, sqlite3.Warning, OverflowError, ValueError)
+# The server has another version of SQLite. Other functions may be missing there, or give other results.
+_STABLE_FUNCTIONS = frozenset({"coalesce", "count", "ifnull", "max", "min", "nullif"})
+# Only the latest versions know the other forms of ALTER TABLE.
+_STABLE_ALTERATIONS = ("RENAME TO", "RENAME COLUMN", "ADD COLUMN", "DROP COLUMN")
 
 
 def access_in_copy(statement: Statement) -> Access:
     """Return the names of what the copy has run. A write relies on no other client creating its tables."""
     if statement.kind is not StatementKind.WRITE:
         return DEFINITION
-    return DEFINITION._replace(tables=DEFINITION.tables | _words(statement))
+    return DEFINITION._replace(tables=DEFINITION.tables | names_in(statement.tree))
 
 
-def _words(statement: Statement) -> set[str]:
-    return {fold(token.name) for token in statement.tokens}
+def _needs_server(node: tree.Node) -> bool:
+    """Return whether the result of a statement may depend on the version of SQLite, or has rows."""
+    if isinstance(node, tree.AlterTable):
+        return node.action not in _STABLE_ALTERATIONS
+    if isinstance(node, tree.Write | tree.CreateTableAs):
+        functions = {call.function for call in node.walk(tree.Call)}
+        return node.has(tree.Returning) or node.has(tree.Like) or not functions <= _STABLE_FUNCTIONS
+    return isinstance(node, tree.Unknown)
 
 
 class LocalCopy:
@@ -44,26 +53,17 @@ class LocalCopy:
     """
 
     def __init__(self, schema: Schema, encoding: str = "UTF-8") -> None:
-        """Copy a schema. Raises sqlite3.Error if this SQLite does not understand it."""
-        self._copy = sqlite3.connect(
-            ":memory:", isolation_level=None, cached_statements=0, check_same_thread=False
-        )
+        copy = copy_schema(schema, encoding)
+        self._copy, self._is_complete = copy.connection, copy.is_complete
+        self._tracked = schema.tracked  # the copy lacks their triggers
         weakref.finalize(self, self._copy.close)
-        self._copy.execute(f"PRAGMA encoding = {quote_text(encoding)}")
-        objects: list[Sequence[Any]] = json.loads(schema.answers[0])
-        for _, name, _, sql in sorted(objects, key=lambda found: found[0] != "table"):
-            if sql is not None and not name.startswith("sqlite_"):
-                self._copy.execute(sql)
-        self._copy.execute(f"PRAGMA foreign_keys = {int(schema.enforces_foreign_keys)}")
         self._unknown = self._names()
 
     @classmethod
     def of(cls, schema: Schema, encoding: str) -> Self | None:
         """Return a copy of the schema; None if this SQLite does not understand it."""
-        try:
-            return cls(schema, encoding)
-        except _ERRORS:
-            return None
+        copy = cls(schema, encoding)
+        return copy if copy._is_complete else None
 
     def _names(self) -> set[str]:
         return {fold(name) for (name,) in self._copy.execute("SELECT name FROM sqlite_schema")}
@@ -72,62 +72,69 @@ class LocalCopy:
         """Return whether the statement is an UPDATE or DELETE that uses nothing else than what is here."""
         if statement.verb not in ("UPDATE", "DELETE"):
             return False
-        try:
-            self._execute(statement, f"EXPLAIN {statement.text}")
-        except sqlite3.ProgrammingError:
-            return True  # the values of its parameters are missing: it was compiled before that
-        except _ERRORS:
-            return False
-        return True
+        nulls = [None] * statement.placeholders.count
+        return self._execute(statement, f"EXPLAIN {statement.text}", nulls)
 
     def run(self, statement: Statement, values: Sequence[Value]) -> Result | None:
         """Run a write, and return its counts; None if it depends on what is not here, or fails."""
-        names = statement.placeholders.names
-        given: Any = dict(zip(names, values, strict=True)) if any(names) else values
-        try:
-            cursor = self._execute(statement, statement.text, given)
-        except _ERRORS:
+        if not self._execute(statement, statement.text, values):
             return None
-        return Result(None, [], [], cursor.lastrowid, max(cursor.rowcount, 0), None)
+        count = self._copy.changes() if statement.kind is StatementKind.WRITE else 0
+        return Result(None, [], [], self._copy.last_insert_rowid(), count, None)
 
-    def _execute(self, statement: Statement, text: str, values: Any = ()) -> sqlite3.Cursor:
-        """Run the text of a statement. Raises sqlite3.Error if it uses what is not here."""
-        if statement.returning is not None:
-            raise sqlite3.NotSupportedError
+    def _execute(self, statement: Statement, text: str, values: Sequence[Value]) -> bool:
+        """Run the text of a statement. Return False if it uses what is not here, or fails."""
+        import apsw
+
+        if _needs_server(statement.tree):
+            return False
         unknown = self._unknown
         if statement.kind is StatementKind.WRITE:
             unknown = unknown | {"sqlite_master", "sqlite_sequence"}
-        if hides_reads(text) and not unknown.isdisjoint(_words(statement)):
-            raise sqlite3.NotSupportedError
+        if hides_reads(statement.tree) and not unknown.isdisjoint(names_in(statement.tree)):
+            return False
 
         def authorize(action: int, *names: str | None) -> int:
             if names[3] is not None:  # a trigger or view, of which SQLite may not report all reads
-                return sqlite3.SQLITE_DENY
+                return apsw.SQLITE_DENY
+            if action in (apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW):
+                return apsw.SQLITE_OK  # IF NOT EXISTS may name a table that is there
             # The names of columns are among them: then the server is asked once too often.
             is_known = unknown.isdisjoint(fold(name) for name in names[:2] if name)
-            return sqlite3.SQLITE_OK if is_known or action in _NEED_NO_ROWS else sqlite3.SQLITE_DENY
+            return apsw.SQLITE_OK if is_known else apsw.SQLITE_DENY
 
-        self._copy.set_authorizer(authorize)
+        self._copy.authorizer = authorize
         try:
-            return self._copy.execute(text, values)
+            self._copy.execute(text, tuple(values)).close()
+        except (apsw.Error, OverflowError, ValueError):
+            return False
         finally:
-            self._copy.set_authorizer(None)
+            self._copy.authorizer = None
+        return True
 
-    def follow(self, definitions: Sequence[Item], written: frozenset[str]) -> None:
+    def follow(self, definitions: Sequence[Item], written: frozenset[str]) -> bool:
         """Note a write that only the server has run: its DDL, if it is any, and the tables whose rows it changes.
 
-        Raises sqlite3.Error if this SQLite does not understand it.
+        Return False if this SQLite does not understand it. Then the copy is of no more use.
         """
+        import apsw
+
         before = self._names()
-        for definition in definitions:
-            self._copy.execute(str(definition))
+        try:
+            for definition in definitions:
+                self._copy.execute(str(definition)).fetchall()
+        except apsw.Error:
+            return False
         changed = self._names() if EVERYTHING in written and not definitions else written
         self._unknown |= changed | (self._names() - before)
+        return True
 
     def schema(self) -> Schema | None:
-        """Return the schema; None if this SQLite is too old to describe it."""
+        """Return the schema; None if this SQLite cannot describe it."""
+        import apsw
+
         try:
-            answers = [self._copy.execute(query).fetchone()[0] for query in SCHEMA_QUERIES]
-        except sqlite3.Error:
+            answers = [self._copy.execute(query).get for query in SCHEMA_QUERIES]
+        except apsw.Error:
             return None
-        return schema_from_rows(answers)
+        return replace(schema_from_rows(answers), tracked=self._tracked)

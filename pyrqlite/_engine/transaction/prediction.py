@@ -12,20 +12,23 @@ from typing import Any, NamedTuple
 
 from pyrqlite._plan.clauses import (
     Cells,
-    Clauses,
     Operand,
-    clauses_of,
-    has_query,
-    shows_rowid,
+    assigned_cells,
+    column_of,
+    equalities,
+    equality_of,
+    has_subquery,
+    inserted_rows,
+    names_in,
+    uses_implicit_rowid,
 )
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._protocol.messages import Item, item
-from pyrqlite._sql.dml import parse_insert
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
-from pyrqlite._sql.select import split_commas
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import Token
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.
@@ -139,13 +142,14 @@ def predict(
 
 
 class _Target(NamedTuple):
-    """The table of a write and its folded name; the index of WHERE, and the `keys` if it asks for nothing else."""
+    """What a write changes, whatever its values are."""
 
     table: Table
-    name: str
-    clauses: Clauses
-    where: int | None = None
-    keys: Sequence[Operand] = ()
+    name: str  # folded
+    rows: Sequence[Cells]  # of an INSERT; one with the new values of an UPDATE
+    where: tree.Expression | None = None
+    keys: Sequence[Operand] = ()  # if `where` asks for nothing else
+    returned: int = 0  # the columns of RETURNING, each of which is the key
 
 
 @cached_by_schema
@@ -163,22 +167,47 @@ def _target(statement: Statement, schema: Schema) -> _Target | None:
         or (statement.verb != "DELETE" and any(each.can_refuse_values for each in table.indexes))
     ):
         return None
-    name, clauses = fold(table.name), clauses_of(statement, schema, table)
-    if statement.verb == "INSERT":
-        return _Target(table, name, clauses)
-    tokens, where = statement.tokens, statement.find("WHERE")
-    start = 2 if statement.verb == "UPDATE" else 3
+    if isinstance(table.definition, tree.Unknown) or has_subquery(statement.tree):
+        return None
+    if any(isinstance(trigger.definition, tree.Unknown) for trigger in table.triggers):
+        return None
+    match write := statement.tree:
+        case tree.Insert():
+            return _insert_target(write, table)
+        case (
+            tree.Update(from_=None, returning=None, limit=None)
+            | tree.Delete(returning=None, limit=None)
+        ):
+            return _change_target(write, table)
+    return None
+
+
+def _insert_target(insert: tree.Insert, table: Table) -> _Target | None:
+    name, rows = fold(table.name), inserted_rows(insert, table)
+    returned = [] if insert.returning is None else insert.returning.columns
     if (
-        statement.returning is not None
-        or has_query(tokens)
-        or statement.find("FROM", "LIMIT", "ORDER", "INDEXED", start=start) is not None
-        or fold(tokens[start - 1].name) != name
-        or (len(tokens) > start and tokens[start].keyword not in ("SET", "WHERE"))
+        rows is None
+        or table.text.checks
+        or not all(_is_key(each, table, name) for each in returned)
     ):
         return None
-    found = None if where is None else clauses.only_equality(where + 1, {name})
-    keys = found.operands if found is not None and found.column is table.rowid_column else ()
-    return _Target(table, name, clauses, where, keys)
+    return _Target(table, name, rows, returned=len(returned))
+
+
+def _change_target(write: tree.Update | tree.Delete, table: Table) -> _Target | None:
+    name, key = fold(table.name), table.rowid_column
+    changes = assigned_cells(write, table) if isinstance(write, tree.Update) else {}
+    if changes is None or write.target.alias or write.target.hint:
+        return None
+    if key is not None and fold(key.name) in changes:
+        return None
+    if table.text.checks and any(
+        names_in(check) & changes.keys() for check in table.definition.walk(tree.Check)
+    ):
+        return None
+    found = None if write.where is None else equality_of(write.where, table, name)
+    keys = found.operands if found is not None and found.column is key else ()
+    return _Target(table, name, [changes], write.where, keys)
 
 
 def predict_many(
@@ -195,16 +224,16 @@ def predict_many(
         for column in zip(*rows, strict=True)
     ]
     found = predict(statement, values, schema, own, is_reserved=True, is_changed=False)
-    table = written_table(statement, schema)
-    if found is None or found.effect is None or found.effect.unique or table is None:
+    target = _target(statement, schema)
+    if found is None or found.effect is None or found.effect.unique or target is None:
         return None
-    for cells, column in product(clauses_of(statement, schema, table).rows or (), table.insertable):
+    for cells, column in product(target.rows, target.table.insertable):
         cell = cells.get(fold(column.name))
         if column.not_null and cell is not None and cell.number is not None:
             place = cell.number - 1
             if any(_is_null(row[place]) for row in rows):
                 return None
-    return Effect(fold(table.name), keys)
+    return Effect(target.name, keys)
 
 
 def _is_null(value: object) -> bool:
@@ -220,17 +249,17 @@ def effect_of(
         return None
     if table.triggers and fold(table.name) in schema.inserted_by_triggers:
         return None
-    if statement.verb in ("INSERT", "REPLACE"):
-        insert = parse_insert(statement)
-        if insert is None or insert.cores or len(keys) < max(len(insert.rows), 1):
-            return None
-    elif statement.verb == "UPDATE":
-        changes = clauses_of(statement, schema, table).changes
-        if changes is None or any(fold(key.name) in changes for key in table.primary_key):
-            return None
-    elif statement.verb != "DELETE":
-        return None
-    return Effect(fold(table.name), keys, complete=False)
+    match write := statement.tree:
+        case tree.Insert(query=None):
+            has_all_keys = len(keys) >= max(len(write.rows), 1)
+        case tree.Update():
+            changes = assigned_cells(write, table)
+            has_all_keys = changes is not None and not any(
+                fold(key.name) in changes for key in table.primary_key
+            )
+        case _:
+            has_all_keys = isinstance(write, tree.Delete)
+    return Effect(fold(table.name), keys, complete=False) if has_all_keys else None
 
 
 def is_certain(statement: Statement, schema: Schema | None, *, has_own_keys: bool) -> bool:
@@ -240,24 +269,31 @@ def is_certain(statement: Statement, schema: Schema | None, *, has_own_keys: boo
     """
     if statement.kind is not StatementKind.WRITE:
         return True
-    insert = parse_insert(statement)
-    table = written_table(statement, schema)
-    if insert is None or table is None or insert.cores or insert.resolution in ("IGNORE", "FAIL"):
+    insert = statement.tree
+    if schema is None or not isinstance(insert, tree.Insert):
         return False
-    values = statement.tokens[insert.source + 1 :]
-    if statement.returning is not None and (insert.upsert or has_query(values)):
-        return False
-    if shows_rowid(statement, table):
-        return False
-    if insert.upsert:
-        clause = {token.keyword for token in statement.tokens[insert.source_end :]}
-        if not insert.updates or clause & {"NOTHING", "WHERE"}:
-            return False
-    return (
-        (has_own_keys or insert.updates or table.rowid_column is None)
-        and not table.text.resolves_conflicts
-        and not any(trigger.text.ignores for trigger in table.triggers)
+    table = _table_of_certain_rows(statement, schema)
+    return table is not None and (has_own_keys or insert.has_update or table.rowid_column is None)
+
+
+@cached_by_schema
+def _table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
+    """Return the table of an INSERT whose result is certain but for new keys; None for other statements."""
+    insert, table = statement.tree, written_table(statement, schema)
+    if not isinstance(insert, tree.Insert) or table is None:
+        return None
+    definitions = [table.definition, *(trigger.definition for trigger in table.triggers)]
+    may_skip_rows = (
+        insert.resolution in ("IGNORE", "FAIL")
+        or any(each.where or not each.assignments for each in insert.upserts)
+        or table.text.resolves_conflicts
+        or any(trigger.text.ignores for trigger in table.triggers)
+        or any(isinstance(each, tree.Unknown) for each in definitions)
     )
+    shows_other_rows = insert.returning and (
+        insert.upserts or has_subquery(insert) or uses_implicit_rowid(insert.returning, table)
+    )
+    return None if insert.query or may_skip_rows or shows_other_rows else table
 
 
 @cached_by_schema
@@ -266,37 +302,37 @@ def _key_in(statement: Statement, schema: Schema) -> tuple[str, int | Operand] |
 
     That is the index of the key among its columns, or the value that the key has to equal.
     """
-    tokens, source = statement.tokens, statement.find("FROM")
-    if source is None or statement.verb != "SELECT" or statement.main or statement.is_compound:
-        return None
-    where = statement.find("WHERE", "GROUP", "ORDER", "LIMIT", start=source)
-    words = [token for token in tokens[source + 1 : where] if token.keyword != "AS"]
-    table = schema.table(words[0].name) if 1 <= len(words) <= 2 else None
+    match statement.tree:
+        case tree.Query(None, [tree.Select(from_=tree.From([source])) as select]) if isinstance(
+            source.relation, tree.Table
+        ):
+            name = source.relation.name
+        case _:
+            return None
+    table, alias = schema.table(name.folded), (source.alias or name).folded
     if table is None or table.rowid_column is None:
         return None
-    aliases = {fold(word.name) for word in words}
-    for place, (start, end) in enumerate(split_commas(tokens, 1, source)):
-        column = [token for token in tokens[start:end] if token.keyword != "DISTINCT"]
-        if column[-1].text == "*":
+    for place, column in enumerate(select.columns):
+        if isinstance(column, tree.Star):
             break
-        if _is_key(column, table, aliases):
-            return fold(table.name), place
+        if _is_key(column, table, alias):
+            return name.folded, place
     # An aggregate returns a row even if it has found none.
-    if where is None or any(token.text == "(" for token in tokens[:source]):
+    if any(column.has(tree.Call) for column in select.columns):
         return None
-    stop = statement.find("GROUP", "HAVING", "ORDER", "LIMIT", start=where)
-    for equality in clauses_of(statement, schema, table).equalities(where + 1, stop, aliases):
+    for equality in equalities(select.where, table, alias):
         if equality.column is table.rowid_column and len(equality.operands) == 1:
-            return fold(table.name), equality.operands[0]
+            return name.folded, equality.operands[0]
     return None
 
 
-def _is_key(result: Sequence[Token], table: Table, aliases: set[str]) -> bool:
+def _is_key(result: tree.ResultColumn | tree.Star, table: Table, alias: str) -> bool:
     """Return whether an entry of a list of results is the table's INTEGER PRIMARY KEY, by its own name."""
-    if len(result) > 2 and result[-2].keyword == "AS":
-        result = result[:-2]
-    key = table.column_in(result, aliases)
-    return key is not None and key is table.rowid_column and not table.is_rowid(result[-1].name)
+    match result:
+        case tree.ResultColumn(tree.Reference(name=name) as value) if not table.is_rowid(name.text):
+            key = column_of(value, table, alias)
+            return key is not None and key is table.rowid_column
+    return False
 
 
 class _UncertainError(Exception):
@@ -316,7 +352,7 @@ class _Predictor:
     ) -> None:
         self.statement, self.values = statement, values
         self.schema, self.own = schema, own
-        self.table, self.name, self.clauses, self.where, self.keys = target
+        self.table, self.name, self.rows, self.where, self.keys, self.returned = target
         self.quoted = quote_name(self.table.name)
         self.key = self.table.rowid_column
         # Conditions: if a row meets one, the write fails.
@@ -325,9 +361,7 @@ class _Predictor:
 
     def insert(self, is_reserved: bool) -> Prediction:
         """Predict an INSERT ... VALUES."""
-        rows = self.clauses.rows
-        if rows is None or self.table.text.checks:
-            raise _UncertainError
+        rows = self.rows
         keys: list[int] = []
         unique: list[UniqueRow] = []
         for cells in rows:
@@ -342,7 +376,7 @@ class _Predictor:
             unique += self._unique(row)
         if len({*keys}) < len(keys) or len({*unique}) < len(unique):
             raise _UncertainError
-        returned = None if self.statement.returning is None else self._returned(keys)
+        returned = [(key,) * self.returned for key in keys] if self.returned else None
         effect = Effect(self.name, keys, unique)
         return Prediction(len(rows), self._query(str(len(rows))), effect, returned)
 
@@ -365,7 +399,7 @@ class _Predictor:
             return Prediction(0, None, effect)
         if is_changed and (not own or own & (self.own.keys | self.own.deleted)):
             raise _UncertainError
-        condition, values = ("1", []) if where is None else self._condition(where + 1)
+        condition, values = ("1", []) if where is None else self._condition(where)
         self.asked = [*values, *self.asked]
         count = f"(SELECT count(*) FROM {self.quoted} WHERE {condition})"
         return Prediction(-1, self._query(count, always=True), effect)
@@ -381,17 +415,12 @@ class _Predictor:
             return None
         return item(f"SELECT {count}, {' OR '.join(self.obstacles) or '0'}", self.asked)
 
-    def _condition(self, start: int) -> tuple[str, list[Value]]:
-        """Return the text of a WHERE clause from this token on, and its values."""
-        tokens, numbers = self.statement.tokens, self.statement.placeholders.occurrences
-        begin = tokens[start].start
-        pieces, values, end = [], [], begin
-        for number, token in numbers:
-            if token.start >= begin:
-                pieces += [self.statement.text[end : token.start], "?"]
-                values.append(self.values[number - 1])
-                end = token.end
-        return "".join([*pieces, self.statement.text[end:]]), values
+    def _condition(self, where: tree.Expression) -> tuple[str, list[Value]]:
+        """Return the text of a condition with plain placeholders, and its values."""
+        inside = [each for each in self.statement.placeholders.all if each.start >= where.start]
+        edits = [Edit(each.start - where.start, each.stop - where.start, "?") for each in inside]
+        values = [self.values[each.number - 1] for each in inside]
+        return splice(self.statement.text_of(where), edits), values
 
     def _only_keys(self) -> list[int] | None:
         """Return the keys that the WHERE clause asks for; None if there is any other condition."""
@@ -402,12 +431,7 @@ class _Predictor:
 
     def _changes(self, keys: Sequence[int] | None) -> list[UniqueRow]:
         """Check the values of an UPDATE, and return its new rows of unique indexes."""
-        changes = self.clauses.changes
-        if changes is None or (self.key is not None and fold(self.key.name) in changes):
-            raise _UncertainError
-        read_by_checks = {fold(token.name) for check in self.table.text.checks for token in check}
-        if read_by_checks & changes.keys():
-            raise _UncertainError
+        [changes] = self.rows
         known = self._checked(changes)
         if not self._unique_indexes(known):
             return []
@@ -474,15 +498,6 @@ class _Predictor:
                 for name, collation in zip(names, index.collations, strict=True)
             )
             self._ask(" AND ".join(terms) + others, values)
-
-    def _returned(self, keys: Sequence[int]) -> Sequence[tuple[int, ...]]:
-        """Return the rows of a RETURNING that contains nothing but the key."""
-        tokens, returning = self.statement.tokens, self.statement.returning
-        assert returning is not None
-        columns = split_commas(tokens, returning + 1, len(tokens))
-        if not all(_is_key(tokens[a:b], self.table, {self.name}) for a, b in columns):
-            raise _UncertainError
-        return [(key,) * len(columns) for key in keys]
 
 
 _STORED = {

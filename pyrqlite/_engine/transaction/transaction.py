@@ -10,7 +10,6 @@ A rollback leads from any status to ENDED.
 from __future__ import annotations
 
 import enum
-import sqlite3
 from collections.abc import Sequence
 from typing import TypeVar
 
@@ -254,9 +253,8 @@ class Transaction:
         """Append a write. If it `is_copied`, the local copy has run it too."""
         self.check_usable()
         if self.copy is not None and not is_copied:
-            try:
-                self.copy.follow(write.items if write.changes_schema else (), write.access.written)
-            except sqlite3.Error:
+            definitions = write.items if write.changes_schema else ()
+            if not self.copy.follow(definitions, write.access.written):
                 self.copy = None
         self.history.add_write(write)
         if write.changes_schema:

@@ -1,8 +1,7 @@
-"""The version table: a clock, and for each named part of the database the time of its last change.
+"""The version table: a clock, and for each region (`_plan/regions.py`) the time of its last change, its version.
 
-The names are those of `version_names.py`: of tables, keys and column values. Every write of the driver moves the
-clock and notes the new time for the names of what it writes. A commit sends the names of what its transaction has
-read, with their times; it fails if one of them has a later time now.
+Every write of the driver moves the clock, and gives the new time to the regions of its write set. A commit sends
+the read set of its transaction, with the versions that it has seen; it fails if one of them is newer now.
 
 A trigger or CHECK that reads a clock may refuse a write on one node, or at a replay, and accept it on another. Such
 a node must not refuse later commits too. So a commit only asks whether a time is newer, never whether it is equal.
@@ -17,11 +16,13 @@ from typing import Any
 
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.regions import ANYTHING, BUCKET_MASK, EVERYTHING, SCHEMA, Partition, Region
 from pyrqlite._protocol.messages import Item, Result, dumps, item
+from pyrqlite._sql.layout import one_line
 
-# Two names that stand for no part of the database: the clock's, and that of a hold.
-_CLOCK_NAME, _HOLD_NAME = ANYTHING, Region("=")
+# Two rows that are not parts of the database.
+_CLOCK_NAME = ANYTHING
+_HOLD_NAME = Region("=")
 # rqlite begins transactions with a plain BEGIN. If a SELECT comes first, the transaction fails on a node where
 # another process reads the database file at that moment, and this node never applies it. A write takes the lock
 # first.
@@ -34,24 +35,51 @@ DATABASE_AND_CLOCK = (
     f"SELECT coalesce((SELECT n FROM {VERSIONS} WHERE name = '{DATABASE}'), 0), "
     f"coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}'), 0)"
 )
-# The parameters: the time, the written names, the observed times. To compile the text is most of the work, so it is
-# short. A path without $ makes json_extract fail. With `temp.`, no table of the user can be meant by json_each.
-_NOTE = (
-    f"REPLACE INTO {VERSIONS} SELECT value, (SELECT max(?1, 1 + coalesce(max(iif(v.n > seen.value, "
-    "json_extract('{}', 'pyrqlite:' || key), v.n)), 0)) "
-    f"FROM temp.json_each(?3) AS seen CROSS JOIN {VERSIONS} AS v ON v.name = key) FROM temp.json_each(?2)"
+
+
+def _note_template(write_set: str) -> str:
+    """Return the statement of `check_and_note`. `write_set` is an expression for a JSON array of regions.
+
+    To compile it is most of the server's work for a small write, so it is one short statement.
+    """
+    return one_line(f"""
+        REPLACE INTO {VERSIONS}
+        SELECT value, (
+            -- The new version is the client's time, ?1, unless the clock is ahead of that.
+            SELECT max(?1, 1 + coalesce(max(iif(
+                v.n > seen.value,
+                -- A conflict. A path without $ is an error, which rolls the request back.
+                json_extract('{{}}', '{_ERROR_TAG}' || key),
+                v.n
+            )), 0))
+            -- The read set and the clock. With `temp.`, json_each cannot be a table of the user.
+            FROM temp.json_each(?3) AS seen
+            -- CROSS makes SQLite look up each region, and not scan the table.
+            CROSS JOIN {VERSIONS} AS v ON v.name = key
+        )
+        FROM temp.json_each({write_set})
+    """)
+
+
+_ERROR_TAG = "pyrqlite:"
+_NOTE = _note_template("?2")
+# ?4 is the prefix of the table's partition by key. The region of the new row is appended to the write set.
+_NOTE_INSERTED = _note_template(
+    f"json_insert(?2, '$[#]', ?4 || (last_insert_rowid() & {BUCKET_MASK}))"
 )
-# The list of names ends with that of the new row: its rowid is added.
-_NOTE_INSERTED = f"{_NOTE[:-1]} || (last_insert_rowid() & 1023) || '\"]')"
-_NEVER = 1 << 62
-_BEGIN = (
-    f"INSERT INTO {VERSIONS} SELECT value, ? FROM temp.json_each(?) "
-    f"WHERE NOT EXISTS (SELECT 1 FROM {VERSIONS})"
-)
-_CHANGED_WITH_SCHEMA = (
-    f"REPLACE INTO {VERSIONS} SELECT '{EVERYTHING}', (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') "
-    f"FROM {VERSIONS} WHERE name = '{SCHEMA}' AND n > ?"
-)
+_NEVER = 1 << 62  # no version is newer
+_BEGIN = one_line(f"""
+    INSERT INTO {VERSIONS}
+    SELECT value, ? FROM temp.json_each(?)
+    -- Another client may have made the table first.
+    WHERE NOT EXISTS (SELECT 1 FROM {VERSIONS})
+""")
+_CHANGED_WITH_SCHEMA = one_line(f"""
+    REPLACE INTO {VERSIONS}
+    SELECT '{EVERYTHING}', (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}')
+    -- One row if the write set was found with an old schema, else none.
+    FROM {VERSIONS} WHERE name = '{SCHEMA}' AND n > ?
+""")
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
 
@@ -90,27 +118,25 @@ def check_and_note(
     *,
     waits: bool = True,
 ) -> Item:
-    """Return the statement that notes a write to these names. It fails if a name in `observed` has a newer time.
+    """Return the statement that gives a write set a new version. It fails if a region in `observed` is newer.
 
     The time is `now` (of `Clock.next`), or a later one if another client's clock is ahead. `inserted` is a table
     with a new row whose key SQLite makes: the statement also notes this key, so it has to follow the INSERT. If it
     `waits`, it fails during a `hold`.
     """
-    names = [_CLOCK_NAME, *written]
-    seen = {
-        _CLOCK_NAME: _NEVER,
-        **observed,
-    }  # max() needs the clock, which conflicts only if observed
+    write_set = _json_array([_CLOCK_NAME, *written])
+    # The statement needs the clock for the new version. It is a conflict only if it was observed.
+    seen = {_CLOCK_NAME: _NEVER, **observed}
     if waits:
         seen[_HOLD_NAME] = now - _HOLD_MICROSECONDS
     if inserted is None:
-        return [_NOTE, now, _json(names), _json(seen)]
-    return [_NOTE_INSERTED, now, _json([*names, f"{inserted}:"])[:-2], _json(seen)]
+        return [_NOTE, now, write_set, _json_object(seen)]
+    return [_NOTE_INSERTED, now, write_set, _json_object(seen), Partition.by_key(inserted).prefix]
 
 
 def begin(now: int) -> Item:
     """Return the first note of a new version table, to everything; it does nothing if there are others."""
-    return item(_BEGIN, [now, _json([_CLOCK_NAME, EVERYTHING])])
+    return item(_BEGIN, [now, _json_array([_CLOCK_NAME, EVERYTHING])])
 
 
 def note_everything_if_newer(schema_time: int) -> Item:
@@ -132,9 +158,9 @@ def name_database(number: int) -> Item:
 
 
 def times_of(names: Sequence[str]) -> Item:
-    """Return the query for the names with their times; 0 for those that were never written."""
+    """Return the query for these regions with their versions; 0 for those that were never written."""
     text = f"SELECT value, coalesce((SELECT n FROM {VERSIONS} WHERE name = value), 0) FROM temp.json_each(?)"
-    return [text, _json(names)]
+    return [text, _json_array(names)]
 
 
 def is_latest(now: int) -> Item:
@@ -143,22 +169,25 @@ def is_latest(now: int) -> Item:
 
 
 def newer_names(observed: Mapping[Region, int]) -> Item:
-    """Return the query for the names in `observed` that have a newer time."""
+    """Return the query for the regions in `observed` that have a newer version."""
     text = f"SELECT name FROM temp.json_each(?) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value"
-    return [text, _json(observed)]
+    return [text, _json_object(observed)]
 
 
-def _json(value: Sequence[str] | Mapping[Region, int]) -> str:
-    if isinstance(value, Mapping):
-        return dumps({str(key): n for key, n in value.items()}).decode()
-    return dumps([*map(str, value)]).decode()
+def _json_array(regions: Sequence[str]) -> str:
+    return dumps(regions).decode()
+
+
+def _json_object(versions: Mapping[Region, int]) -> str:
+    # orjson takes only plain texts as keys.
+    return dumps({str(region): version for region, version in versions.items()}).decode()
 
 
 def is_conflict(error: str | None) -> bool:
-    """Return whether a `check_and_note` has failed because a name is newer."""
-    return error is not None and "pyrqlite:" in error and not is_held(error)
+    """Return whether a `check_and_note` has failed because a region is newer."""
+    return error is not None and _ERROR_TAG in error and not is_held(error)
 
 
 def is_held(error: str | None) -> bool:
     """Return whether a `check_and_note` has failed because of a hold."""
-    return error is not None and error.endswith(f"pyrqlite:{_HOLD_NAME}'")
+    return error is not None and error.endswith(f"{_ERROR_TAG}{_HOLD_NAME}'")

@@ -14,8 +14,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan import footprint as footprint_module
-from pyrqlite._plan.footprint import Footprints
+from pyrqlite._plan.footprint import Footprints, _recorder
 from pyrqlite._sql.schema import schema_from_rows
+from pyrqlite._sql.statement import parse
 from tests.properties import examples
 from tests.unit.transaction.random_sql import Database, RandomSql, Sql
 
@@ -45,7 +46,7 @@ SCHEMA = Database(
     ],
 )
 def test_footprints(sql: str, read: str, written: str, is_direct: bool) -> None:
-    found = Footprints(SCHEMA).find(sql)
+    found = Footprints(SCHEMA).find(parse(sql))
     assert found is not None
     assert found.read == {*read.split()}
     assert found.written == {*written.split()}
@@ -68,7 +69,7 @@ def test_reads_that_sqlite_does_not_report(sql: str) -> None:
         "CREATE VIEW w AS SELECT * FROM v",
         "CREATE TRIGGER g AFTER DELETE ON c BEGIN INSERT INTO a SELECT * FROM b; END",
     )
-    found = Footprints(database.schema).find(sql)
+    found = Footprints(database.schema).find(parse(sql))
     assert found is not None
     assert "b" in found.read
 
@@ -76,32 +77,49 @@ def test_reads_that_sqlite_does_not_report(sql: str) -> None:
 def test_a_trigger_that_only_the_server_understands() -> None:
     answers = [SCHEMA.answers[0].replace("VALUES (1)", "VALUES (new syntax)"), *SCHEMA.answers[1:]]
     footprints = Footprints(schema_from_rows(answers))
-    assert footprints.find("UPDATE parents SET x = 1") is None
-    assert footprints.find("SELECT * FROM parents") is not None
+    assert footprints.find(parse("UPDATE parents SET x = 1")) is None
+    assert footprints.find(parse("SELECT * FROM parents")) is not None
+
+
+@pytest.mark.parametrize(
+    ("default", "written"), [("1_000", {"parents", "children"}), ("(new syntax)", None)]
+)
+def test_a_cascade_into_newer_sql(default: str, written: set[str] | None) -> None:
+    objects = SCHEMA.answers[0].replace("CASCADE", f"CASCADE DEFAULT {default}")
+    footprints = Footprints(schema_from_rows([objects, *SCHEMA.answers[1:]]))
+    found = footprints.find(parse("DELETE FROM parents WHERE id = 1"))
+    assert (None if found is None else found.written) == written
+    assert footprints.find(parse("DELETE FROM log")) is not None
+
+
+def test_a_keyword_inside_a_name_hides_no_read() -> None:
+    found = Footprints(SCHEMA).find(parse("SELECT a AS housing, a AS parents FROM log"))
+    assert found is not None
+    assert found.read == {"log"}
 
 
 def test_updated_columns() -> None:
-    found = Footprints(SCHEMA).find("UPDATE children SET parent = 1, Id = 2 WHERE id = 1")
+    found = Footprints(SCHEMA).find(parse("UPDATE children SET parent = 1, Id = 2 WHERE id = 1"))
     assert found is not None
     assert found.updated == ("id", "parent")
 
 
 def test_what_is_not_understood_has_no_footprint() -> None:
-    assert Footprints(SCHEMA).find("SELECT * FROM nowhere") is None
+    assert Footprints(SCHEMA).find(parse("SELECT * FROM nowhere")) is None
 
 
 def test_foreign_keys_do_nothing_where_they_are_not_enforced() -> None:
     database = Database(
         "CREATE TABLE t(id INTEGER PRIMARY KEY, parent REFERENCES nowhere ON DELETE CASCADE)"
     )
-    found = Footprints(database.schema).find("DELETE FROM t WHERE id = 1")
+    found = Footprints(database.schema).find(parse("DELETE FROM t WHERE id = 1"))
     assert found is not None
     assert found.is_direct
 
 
 def test_the_copy_of_a_schema_goes_with_it() -> None:
     footprints = Footprints(SCHEMA)
-    assert footprints.find("SELECT 1") is not None
+    assert footprints.find(parse("SELECT 1")) is not None
     gone = weakref.ref(footprints)
     del footprints
     gc.collect()
@@ -124,15 +142,16 @@ def check_random(seed: int) -> bool:
     find, before = Footprints(database.schema).find, Database()
     database.connection.backup(before.connection)
     for sql in [made.write() for _ in range(20)]:
-        text = sql.text.partition(" RETURNING")[0]
         with database.rolled_back():
             if database.show(sql).error is None:
-                found = find(text)
+                found = find(parse(sql.text))
                 assert found is not None, sql
                 assert changed(database, before) <= found.written, sql
     database.connection.execute("PRAGMA foreign_keys = OFF")
     for sql in [made.read() for _ in range(20)]:
-        shown, found = database.show(sql), find(sql.text)
+        shown, found = database.show(sql), find(parse(sql.text))
+        if found is None and "rowid" in sql.text and "FROM v" in sql.text:
+            continue  # only some builds of SQLite give a view a rowid
         for name in "ab":
             with database.rolled_back():
                 database.show(Sql(f"DELETE FROM {name} WHERE x % 2"))
@@ -148,16 +167,12 @@ def test_no_table_is_missed(seed: int) -> None:
     check_random(seed)
 
 
-def _noting_texts_alone(accesses: list[Any]) -> Callable[..., int]:
-    def note(*access: Any) -> int:
-        if access[4] is None:  # no view, and no trigger
-            accesses.append(access)
-        return sqlite3.SQLITE_OK
-
-    return note
+def _direct_recorder(actions: list[Any]) -> Callable[..., int]:
+    record = _recorder(actions)
+    return lambda *action: record(*action) if action[4] is None else sqlite3.SQLITE_OK
 
 
 def test_finds_that_views_and_triggers_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(footprint_module, "_noting", _noting_texts_alone)
+    monkeypatch.setattr(footprint_module, "_recorder", _direct_recorder)
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))

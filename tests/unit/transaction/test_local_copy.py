@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 
+import apsw
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -71,7 +72,7 @@ def test_copy_knows_results(foreign_keys: str, writes: list[str]) -> None:
             assert found.rows_affected == count, (text, writes)
         else:
             is_definition = statement.verb in ("CREATE", "ALTER", "DROP")
-            copy.follow([text] if is_definition else [], written)
+            assert copy.follow([text] if is_definition else [], written)
     schema, expected = copy.schema(), schema_of(database)
     assert schema is not None
     assert {name: table.sql for name, table in schema.tables.items()} == {
@@ -102,5 +103,21 @@ def test_copy_closes_its_database() -> None:
         copy = LocalCopy(schema_of(database))
     connection = copy._copy
     del copy
-    with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+    with pytest.raises(apsw.ConnectionClosedError, match="closed"):
         connection.execute("SELECT 1")
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "INSERT INTO t SELECT 1 WHERE strftime('%F', '2026-01-02') NOTNULL",
+        "INSERT INTO t SELECT 1 WHERE x'61' LIKE 'a'",
+        "CREATE TABLE u AS SELECT 1 WHERE strftime('%G', '2026-01-02') NOTNULL",
+        "ALTER TABLE t ALTER COLUMN a SET NOT NULL",
+    ],
+)
+def test_the_server_runs_what_depends_on_its_version(sql: str) -> None:
+    with closing(sqlite3.connect(":memory:")) as database:
+        copy = LocalCopy(schema_of(database))
+    assert copy.run(parse("CREATE TABLE t (a)"), ()) is not None
+    assert copy.run(parse(sql), ()) is None

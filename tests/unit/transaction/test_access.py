@@ -11,8 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import access as version_names
-from pyrqlite._plan import regions
+from pyrqlite._plan import access, regions
 from pyrqlite._plan.access import DEFINITION, MOST_KEYS, UNKNOWN, Access, access_of, access_of_many
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._sql.statement import parse
@@ -181,7 +180,7 @@ def _exact_bucket(value: Value) -> int | None:
 # What the rules must not leave out.
 SABOTAGES: dict[str, tuple[object, str, object]] = {
     "the keys after a column's value": (Access, "with_keys", lambda found, keys: found.read_set),
-    "the new values of columns": (version_names._Narrow, "_column_names", lambda *_: iter(())),
+    "the new values of columns": (access._TableRegions, "entered", lambda *_: iter(())),
     "that collations take texts for equal": (regions, "bucket", _exact_bucket),
 }
 
@@ -207,7 +206,7 @@ def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
 
 
 def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, object]:
-    join = version_names._join
+    join = access._join
     return "_join", lambda *given: (found := join(*given)) and change(*found)
 
 
@@ -225,7 +224,7 @@ JOIN_SABOTAGES = {
 @pytest.mark.slow
 @pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
 def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(version_names, *JOIN_SABOTAGES[left_out])
+    monkeypatch.setattr(access, *JOIN_SABOTAGES[left_out])
     with pytest.raises(AssertionError, match="JOIN"):
         all(map(check_joins, range(1000)))
 
