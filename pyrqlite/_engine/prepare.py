@@ -12,16 +12,15 @@ from typing import Any
 
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._plan.determinism.calls import Calls, calls_in
-from pyrqlite._plan.determinism.defaults import complete
+from pyrqlite._plan.determinism.calls import Calls
+from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, freeze_rows
-from pyrqlite._plan.determinism.stored_times import replace_stored_now
-from pyrqlite._plan.determinism.warnings import Cause, write_causes
+from pyrqlite._plan.determinism.random_values import MANY_ROWS
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema, cached_by_schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import DeterminismWarning, warn
+from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # The values for each run of a statement, in the order of their numbers. `execute` has one row.
@@ -87,7 +86,7 @@ def prepare(
     given = rows
     # The server does not replace clocks in a write with RETURNING: its parser never sees it.
     if options.freeze or statement.has_returning:
-        completed, calls = _complete(session, statement, schema)
+        completed, calls = _complete(session, statement, schema, options)
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
         is_read = statement.kind is StatementKind.READ and not constant
         if completed is not statement or calls.uses_state or (calls.all and not is_read):
@@ -104,27 +103,26 @@ def prepare(
 
 
 def _complete(
-    session: Session, statement: Statement, schema: Schema | None
+    session: Session, statement: Statement, schema: Schema | None, options: CallOptions
 ) -> tuple[Statement, Calls]:
     """Return the completed statement, and its calls of functions that are not constant.
 
     Warns of what would differ between nodes even so, once for each cause and database.
     """
-    if schema is None:
-        return statement, calls_in(statement)
-    causes, completed, calls = _analyse(statement, schema)
+    plan = _analyse(statement, schema) if schema else plan_constants(statement, None)
+    if plan.counts_rows and options.queue:  # nobody would hear that the server has refused it
+        raise NotSupportedError(f"a queued write cannot count its rows, and {MANY_ROWS}")
     warned = session.database.warned
-    for cause in causes:
+    for cause in plan.causes:
         if cause.key not in warned:
             warned.add(cause.key)
             warn(cause.message, DeterminismWarning)
-    return completed, calls
+    return plan.statement, plan.calls
 
 
 @cached_by_schema
-def _analyse(statement: Statement, schema: Schema) -> tuple[Sequence[Cause], Statement, Calls]:
-    completed = replace_stored_now(complete(statement, schema), schema)
-    return write_causes(statement, schema), completed, calls_in(completed)
+def _analyse(statement: Statement, schema: Schema) -> Constants:
+    return plan_constants(statement, schema)
 
 
 def context(session: Session, schema: Schema | None) -> Context:

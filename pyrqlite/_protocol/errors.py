@@ -92,8 +92,18 @@ _RULES = (
 )
 
 
+_REFUSAL = re.compile(r"JSON path[^']*'pyrqlite refuses: ([^']*)'")
+
+
+def refuse_with(message: str) -> str:
+    """Return an SQL expression that fails its statement with NotSupportedError. `message` has no quotes."""
+    return f"json_extract('{{}}', 'pyrqlite refuses: {message}')"  # a valid path begins with $
+
+
 def statement_error(text: str) -> errors.DatabaseError:
     """Return the error of one statement: OperationalError if no rule matches, as in `sqlite3`."""
+    if refusal := _REFUSAL.search(text):
+        return errors.NotSupportedError(refusal[1])
     for rule in _RULES:
         if re.search(rule.pattern, text):
             error = rule.error(f"{text} ({rule.advice})" if rule.advice else text)

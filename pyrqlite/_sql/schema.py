@@ -100,7 +100,7 @@ class Column:
     @cached_property
     def default_source(self) -> Source:
         """What its DEFAULT reads beside constants."""
-        return sources_of(self.default_sql) if self.default_sql is not None else Source.NONE
+        return sources_of(self.default) if self.default is not None else Source.NONE
 
 
 @dataclass(frozen=True)
@@ -182,7 +182,7 @@ class Trigger:
     @cached_property
     def sources(self) -> Source:
         """What it reads beside data."""
-        return sources_of(self.sql)
+        return sources_of(self.definition)
 
 
 @dataclass(frozen=True, eq=False)
@@ -205,7 +205,7 @@ class View:
     @cached_property
     def sources(self) -> Source:
         """What it reads beside data."""
-        return sources_of(self.sql)
+        return sources_of(self.definition)
 
 
 @dataclass(frozen=True, eq=False)
@@ -351,6 +351,16 @@ class Table:
         )
 
     @cached_property
+    def check_sources(self) -> Source:
+        """What its CHECKs read beside the row."""
+        if isinstance(self.definition, tree.Unknown):
+            return sources_of(self.definition)
+        found = Source.NONE
+        for check in self.definition.walk(tree.Check):
+            found |= sources_of(check)
+        return found
+
+    @cached_property
     def unique_indexes(self) -> tuple[Index, ...]:
         """The indexes that allow no duplicates."""
         return tuple(index for index in self.indexes if index.unique)
@@ -457,6 +467,15 @@ class Schema:
         others += (each for name, each in self.tables.items() if name != table)
         others += (each for name, on in self.triggers.items() if name != table for each in on)
         return (each.name for each in others if table in _names_in(each.definition))
+
+    @cached_property
+    def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]:
+        """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""
+        found: dict[str, list[tuple[str, tree.ForeignKey]]] = {}
+        for name, table in self.tables.items():
+            for key in table.definition.walk(tree.ForeignKey):
+                found.setdefault(key.parent.folded, []).append((name, key))
+        return found
 
     def triggers_on(self, name: str) -> Sequence[Trigger]:
         """Return the triggers on a table or view."""

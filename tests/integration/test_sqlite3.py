@@ -224,6 +224,6 @@ def test_a_copy_of_no_rows_needs_no_random_default(connection: sqlite3.Connectio
     connection.execute("CREATE TABLE made (id DEFAULT (hex(randomblob(9))), a)")
     copy = "INSERT INTO made (a) SELECT a FROM t ORDER BY id LIMIT 500;"
     assert connection.execute(copy).rowcount == 0
-    connection.execute("INSERT INTO t VALUES (1, 'x')")
+    connection.execute("INSERT INTO t VALUES (1, 'x'), (2, 'y')")
     with pytest.raises(NotSupportedError, match="random DEFAULT"):
         connection.execute(copy)

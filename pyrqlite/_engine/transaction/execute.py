@@ -9,11 +9,10 @@ from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.write import write_in
-from pyrqlite._plan.determinism.defaults import query_with_random_default
 from pyrqlite._sql.ddl import query_of_create
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError, OperationalError
 
@@ -45,15 +44,6 @@ def execute_in(
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
-    query = None if any(rows) else query_with_random_default(statement, schema)
-    if query is not None:
-        # It would be refused. But the migrations of a new database copy no rows, and so need no DEFAULT.
-        found = yield from execute_in(
-            session, transaction, parse(f"SELECT EXISTS ({query})"), [()], options
-        )
-        if not found.rows[0][0]:
-            session.state.changes = 0
-            return Outcome(rowcount=0)
     earlier_writes = len(transaction.history.writes)
     outcome = yield from write_in(session, transaction, statement, rows, options, schema)
     _note_told(transaction, earlier_writes, outcome)

@@ -8,27 +8,27 @@ statement.
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from pyrqlite._plan.determinism.calls import calls_in
+from pyrqlite._plan.determinism.calls import Calls, calls_in, keep_names
+from pyrqlite._sql import tree
 from pyrqlite._sql.functions import (
-    CURRENT,
-    EXTENSIONS,
-    TIME_ARGUMENTS,
-    Argument,
+    CURRENT_TIME,
     Meaning,
-    Source,
-    SqlCall,
+    bare,
+    blob_size,
+    known_meaning,
+    meaning_of,
+    modifiers_of,
+    omits_time,
+    times_of,
 )
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
-from pyrqlite._sql.parameters import Placeholders
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import TokenKind
+from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 
@@ -55,15 +55,17 @@ class ConnectionValues:
 
 @dataclass(frozen=True)
 class Context:
-    """Where the constants come from: the time in UTC, and a function that returns this many random bytes.
+    """Where the constants come from."""
 
-    The schema, if it is known, tells columns from strings in double quotes.
-    """
-
-    now: datetime.datetime
-    random_bytes: Callable[[int], bytes]
+    now: datetime.datetime  # in UTC
+    random_bytes: Callable[[int], bytes]  # returns this many
     connection: ConnectionValues = ConnectionValues()
-    schema: Schema | None = None
+    schema: Schema | None = None  # tells columns from texts in double quotes
+
+    @cached_property
+    def time(self) -> str:
+        """`now` for a date function. The Z tells newer SQLite that this is UTC already."""
+        return self.now.replace(tzinfo=None).isoformat(" ", "milliseconds") + "Z"
 
 
 class Frozen(NamedTuple):
@@ -88,26 +90,24 @@ def freeze(
 ) -> Frozen:
     """Return a statement and its values, in the order of their numbers, with constants in place of calls.
 
-    If DEFAULTs were added to the statement, `original` is the one without them: only a DEFAULT may use the time
-    zone of a node. Raises NotSupportedError for what cannot be made constant; the message says what to do instead.
+    `statement` has been through `plan_constants`, and `original` is what the user wrote: only a DEFAULT may use the
+    time zone of a node. Raises NotSupportedError for what cannot be made constant.
     """
-    if not calls_in(statement).all:
+    calls = calls_in(statement)
+    if not calls.all:
         return Frozen(statement.text, values)
-    work = _Freezer(statement, context, original)
-    times = list(work.find_now(values))
-    edits = work.implicit_values() + work.randoms(work.random_literal)
+    edits = _known_constants(statement, context)
+    if statement.kind is not StatementKind.READ:
+        _refuse_zones(original or statement, values)
+        edits += (_replace(call, _literal(_draw(call, context), calls)) for call in calls.randoms)
     frozen = list(values)
-    removed: set[int] = set()
-    for call, argument, shows_milliseconds in times:
-        if argument.number is not None and argument.number in work.only_times:
-            frozen[argument.number - 1] = work.now
-        else:
-            edits.append(work.replace(argument, quote_text(work.now)))
-            removed.update(work.placeholders_in(argument))
-        edits += work.show_milliseconds(call) if shows_milliseconds else []
-    edits += _keep_numbers(statement.placeholders, removed, {})
-    work.check_zones(values)
-    return Frozen(splice(statement.text, edits + work.labels(edits)), frozen)
+    for call, time, meaning in _bound_clocks(calls, values):
+        if time.number in calls.only_times:
+            frozen[time.number - 1] = context.time
+        else:  # the placeholder stays, so that the others keep their numbers
+            edits.append(_replace(time, f"coalesce('{context.time}', {statement.text_of(time)})"))
+        edits += _show_milliseconds(call, meaning)
+    return Frozen(splice(statement.text, edits + keep_names(calls.unnamed, edits)), frozen)
 
 
 def freeze_rows(
@@ -116,256 +116,155 @@ def freeze_rows(
     context: Context,
     original: Statement | None = None,
 ) -> FrozenRows:
-    """Return a statement for many rows of values, with constants in place of calls.
+    """Return a write for many rows of values, with constants in place of calls.
 
     All rows share one time. Each gets random values of its own, as further values after those that it has.
     `original` and errors are as for `freeze`.
     """
-    work = _Freezer(statement, context, original)
-    drawn: list[SqlCall] = []
-    added: dict[int, int] = {}
+    calls = calls_in(statement)
 
-    def add_placeholder(call: SqlCall) -> str:
-        drawn.append(call)
-        added[statement.tokens[call.start].start] = statement.placeholders.count + len(drawn)
-        return "?"
-
-    randoms = work.randoms(add_placeholder)
-    numbering = _keep_numbers(statement.placeholders, (), added)
-    occurrences = statement.placeholders.occurrences
-    if any(token.text[0] != "?" for _, token in occurrences):  # the rows have no names any more
-        numbering = [Edit(token.start, token.end, f"?{number}") for number, token in occurrences]
-    if numbering:
-        randoms = [edit._replace(text=f"?{added[edit.start]}") for edit in randoms]
-    edits = work.implicit_values() + randoms + numbering
-    for call, argument, shows_milliseconds in work.find_now(None):
-        edits.append(work.replace(argument, quote_text(work.now)))
-        edits += work.show_milliseconds(call) if shows_milliseconds else []
-    work.check_zones(None)
-    text = splice(statement.text, edits + work.labels(edits))
-    return FrozenRows(text, [[*work.row(values), *map(work.draw, drawn)] for values in rows])
-
-
-def _keep_numbers(
-    placeholders: Placeholders, removed: Collection[int], added: Mapping[int, int]
-) -> list[Edit]:
-    """Return the edits that number placeholders, if SQLite would number them otherwise after a change.
-
-    `removed` are the starts of those that are removed. `added` gives the number of each new `?` by its place in the
-    old text.
-    """
-    if not removed and not added:
-        return []
-    kept = [
-        (token.start, token.text, number)
-        for number, token in placeholders.occurrences
-        if token.start not in removed
-    ]
-    changed = sorted([*kept, *((start, "?", number) for start, number in added.items())])
-    found = Placeholders((start, text) for start, text, _ in changed)
-    if [number for number, _ in found.occurrences] == [number for *_, number in changed]:
-        return []
-    return [Edit(start, start + len(text), f"?{number}") for start, text, number in kept]
-
-
-class _Freezer:
-    """The steps of freezing one statement."""
-
-    def __init__(self, statement: Statement, context: Context, original: Statement | None) -> None:
-        self.statement = statement
-        self.tokens = statement.tokens
-        self.calls = calls_in(statement)
-        self.context = context
-        self.is_replicated = statement.kind is not StatementKind.READ
-        self._timestamp = context.now.isoformat(" ", "milliseconds")[:23]
-        # The Z tells newer SQLite that this is UTC already.
-        self.now = f"{self._timestamp}Z"
-        self.time_calls = [call for call in self.calls.all if call.name in TIME_ARGUMENTS]
-        self._original = original or statement
-
-    @cached_property
-    def only_times(self) -> frozenset[int]:
-        """The numbers of the placeholders that are nowhere but in the place of a time."""
-        times = {
-            start
-            for call in self.time_calls
-            for argument in call.times
-            if argument.number is not None
-            for start in self.placeholders_in(argument)
-        }
-        occurrences = self.statement.placeholders.occurrences
-        others = {number for number, token in occurrences if token.start not in times}
-        return frozenset(number for number, _ in occurrences if number not in others)
-
-    def placeholders_in(self, argument: Argument) -> list[int]:
-        """Return where the placeholders in an argument start."""
-        tokens = self.tokens[argument.start : argument.stop]
-        return [token.start for token in tokens if token.kind is TokenKind.PARAMETER]
-
-    # What does not depend on values.
-
-    def implicit_values(self) -> list[Edit]:
-        """Replace CURRENT_TIMESTAMP and the connection's state, and add the times that are left out."""
-        edits = []
-        for call in self.calls.all:
-            if call.name in CURRENT:
-                edits.append(self.replace(call, quote_text(self._timestamp[_CURRENT[call.name]])))
-            elif call.source is Source.STATE:
-                edits.append(self.replace(call, self._state(call.name)))
-            elif call.name in TIME_ARGUMENTS and not call.times:
-                place = self.tokens[call.stop - 1].start
-                comma = "" if self.tokens[call.stop - 2].text == "(" else ", "
-                edits.append(Edit(place, place, comma + quote_text(self.now)))
-        return edits
-
-    def _state(self, name: str) -> str:
-        value: int | None = getattr(self.context.connection, name)
-        if value is None:
-            raise NotSupportedError(
-                f"{name}() is not known here, because no answer has come yet: run the write outside of the pipeline"
-            )
-        return self._integer(value)
-
-    def _integer(self, value: int) -> str:
-        if self.calls.has_order:
-            return f"({value}+0)"  # no bare integer: ORDER BY 1 means the first column
-        return f"({value})" if value < 0 else str(value)
-
-    def replace(self, part: SqlCall | Argument, text: str) -> Edit:
-        """Put a text in place of a call or an argument."""
-        return Edit(self.tokens[part.start].start, self.tokens[part.stop - 1].end, text)
-
-    # Random numbers.
-
-    def randoms(self, render: Callable[[SqlCall], str]) -> list[Edit]:
-        """Replace each random number of a write by what `render` returns for it; those of a query stay."""
-        if not self.is_replicated:
-            return []
-        calls = [call for call in self.calls.all if call.source is Source.RANDOM]
-        for call in calls:
-            self._check_random(call)
-        return [self.replace(call, render(call)) for call in calls]
-
-    def _check_random(self, call: SqlCall) -> None:
-        if call.name in EXTENSIONS:
-            raise NotSupportedError(
-                f"{call.name}() would give another value on every node: "
-                "make the value in the program (with uuid.uuid4(), say) and bind it"
-            )
-        if self.calls.repeated[call.start]:
-            raise NotSupportedError(
-                f"{call.name}() would give other values on every node here, where it may be evaluated for "
-                "many rows: make the values in the program and bind them, one row at a time or with "
-                "executemany()"
-            )
-        if call.name == "randomblob" and (call.size is None or call.size > _LARGEST_BLOB):
-            raise NotSupportedError(
-                "randomblob() would give another value on every node; it can be replaced only with a "
-                f"literal size up to {_LARGEST_BLOB}: bind os.urandom(n) instead"
-            )
-
-    def draw(self, call: SqlCall) -> int | bytes:
-        """Return a value as random() or randomblob() would."""
-        if call.size is not None:
-            return self.context.random_bytes(call.size)
-        number = int.from_bytes(self.context.random_bytes(8), "big", signed=True)
-        # As in SQLite, so that abs(random()) never overflows.
-        return -(number & _LARGEST_INTEGER) if number < 0 else number
-
-    def random_literal(self, call: SqlCall) -> str:
-        """Return a random value as a literal."""
-        value = self.draw(call)
-        return f"x'{value.hex()}'" if isinstance(value, bytes) else self._integer(value)
-
-    # Times.
-
-    def find_now(self, values: Sequence[Value] | None) -> Iterator[tuple[SqlCall, Argument, bool]]:
-        """Yield the arguments that mean the current time, and whether they also show its milliseconds.
-
-        Without values, yield those that need none.
-        """
-        for call in self.time_calls:
-            for argument in call.times:
-                if values is None and argument.numbers:
-                    continue
-                meaning = argument.meaning(values or ())
-                if meaning is Meaning.DOUBTFUL and self.is_replicated:
-                    raise NotSupportedError(
-                        f"the time {_source(self.statement, argument)} given to {call.name}() is put together "
-                        "in SQL and could come out as 'now', which differs on every node: compute the time in "
-                        "the program and bind it"
-                    )
-                if meaning in (Meaning.NOW, Meaning.SUBSECOND):
-                    self._check_no_column(argument)
-                    yield call, argument, meaning is not Meaning.NOW and call.name != "timediff"
-
-    def _check_no_column(self, argument: Argument) -> None:
-        """Refuse a text in double quotes if there may be a column of this name: it would mean that."""
-        tokens = self.tokens[argument.start : argument.stop]
-        text = next(token for token in tokens if token.text not in ("(", "+"))
-        if text.text[0] != '"':
-            return
-        name = fold(text.name)
-        arguments = {a.start for call in self.time_calls for a in (*call.times, *call.modifiers)}
-        schema = self.context.schema
-        for index, token in enumerate(self.tokens):
-            if token.kind not in (TokenKind.WORD, TokenKind.QUOTED):
-                continue
-            table = schema.table(token.name) if schema is not None else None
-            if (table is not None and table.column(name) is not None) or (
-                fold(token.name) == name
-                and index not in arguments
-                and self.tokens[index - 1].keyword != "AS"
-            ):
-                raise ProgrammingError(
-                    f"{_source(self.statement, argument)} may be a column or the text {name!r} here: "
-                    "write a text in single quotes, and the table's name before a column"
-                )
-
-    def show_milliseconds(self, call: SqlCall) -> list[Edit]:
-        """Add the modifier that shows them, as the last one: some others have to be the first."""
-        place = self.tokens[call.stop - 1].start
-        return [Edit(place, place, ", 'subsec'")]
-
-    def check_zones(self, values: Sequence[Value] | None) -> None:
-        """Refuse time zones in what is replicated: each node has its own."""
-        if not self.is_replicated:
-            return
-        for call in calls_in(self._original).all:
-            for argument in call.modifiers:
-                if values is None and argument.numbers:
-                    continue
-                if argument.meaning(values or ()) is not Meaning.OTHER:
-                    raise NotSupportedError(
-                        f"{call.name}() with the modifier {_source(self._original, argument)} depends on the time "
-                        "zone of each node: convert the time in the program and bind it"
-                    )
-
-    def row(self, values: Sequence[Value]) -> Sequence[Value]:
-        """Return one of many rows. A text such as 'now' can only be replaced if it is nothing but a time."""
-        times = list(self.find_now(values))
-        self.check_zones(values)
-        frozen = list(values)
-        for _, argument, shows_milliseconds in times:
-            if not argument.numbers:
-                continue
-            if shows_milliseconds or argument.number not in self.only_times:
+    def freeze_row(values: Sequence[Value]) -> Sequence[Value]:
+        _refuse_zones(original or statement, values)
+        frozen = [*values, *(_draw(call, context) for call in calls.randoms)]
+        for call, time, meaning in _bound_clocks(calls, values):
+            # The text is the same for all rows: only the value can change.
+            if time.number not in calls.only_times or _show_milliseconds(call, meaning):
                 raise NotSupportedError(
-                    f"a value of {_source(self.statement, argument)} would be read as the current time of every "
+                    f"a value of {statement.text_of(time)} would be read as the current time of every "
                     "node: bind the time itself"
                 )
-            frozen[argument.number - 1] = self.now
+            frozen[time.number - 1] = context.time
         return frozen
 
-    def labels(self, edits: Sequence[Edit]) -> list[Edit]:
-        """Keep the names of result columns whose expressions change."""
-        return [
-            Edit(label.stop, label.stop, f" AS {quote_name(label.text)}")
-            for label in self.calls.labels
-            if any(label.start <= edit.start < label.stop for edit in edits)
-        ]
+    edits = _known_constants(statement, context) + _add_placeholders(statement, calls.randoms)
+    text = splice(statement.text, edits + keep_names(calls.unnamed, edits))
+    return FrozenRows(text, [*map(freeze_row, rows)])
 
 
-def _source(statement: Statement, argument: Argument) -> str:
-    first, last = statement.tokens[argument.start], statement.tokens[argument.stop - 1]
-    return statement.text[first.start : last.end]
+def _known_constants(statement: Statement, context: Context) -> list[Edit]:
+    """Replace the clocks that the text shows, and the state of the connection."""
+    calls, edits = calls_in(statement), []
+    for call in calls.all:
+        if call.function in _CURRENT:
+            edits.append(_replace(call, f"'{context.time[_CURRENT[call.function]]}'"))
+        elif call.function in STATE_FUNCTIONS:
+            edits.append(_replace(call, _literal(_state(call.function, context), calls)))
+        elif omits_time(call):
+            edits.append(_add_argument(call, context.time))
+        for time in times_of(call):
+            if (meaning := known_meaning(time)) in CURRENT_TIME:
+                _refuse_column(statement, bare(time), context.schema)
+                edits += (_replace(time, f"'{context.time}'"), *_show_milliseconds(call, meaning))
+    return edits
+
+
+def _state(function: str, context: Context) -> int:
+    value: int | None = getattr(context.connection, function)
+    if value is None:
+        raise NotSupportedError(
+            f"{function}() is not known here, because no answer has come yet: run the write outside of the pipeline"
+        )
+    return value
+
+
+def _replace(node: tree.Node, text: str) -> Edit:
+    return Edit(node.start, node.stop, text)
+
+
+def _literal(value: int | bytes, calls: Calls) -> str:
+    if isinstance(value, bytes):
+        return f"x'{value.hex()}'"
+    if calls.has_order:
+        return f"({value}+0)"  # ORDER BY 1 would mean the first column
+    return f"({value})" if value < 0 else str(value)
+
+
+# Random values
+
+
+def _draw(call: tree.Call, context: Context) -> int | bytes:
+    """Return a value as random() or randomblob() would."""
+    if call.function == "random":
+        number = int.from_bytes(context.random_bytes(8), "big", signed=True)
+        # As in SQLite, so that abs(random()) never overflows.
+        return -(number & _LARGEST_INTEGER) if number < 0 else number
+    if call.function != "randomblob":
+        raise NotSupportedError(
+            f"{call.function}() would give another value on every node: "
+            "make the value in the program (with uuid.uuid4(), say) and bind it"
+        )
+    size = blob_size(call)
+    if size is None or size > _LARGEST_BLOB:
+        raise NotSupportedError(
+            "randomblob() would give another value on every node; it can be replaced only with a "
+            f"literal size up to {_LARGEST_BLOB}: bind os.urandom(n) instead"
+        )
+    return context.random_bytes(int(size))
+
+
+def _add_placeholders(statement: Statement, calls: Sequence[tree.Call]) -> list[Edit]:
+    """Replace calls with placeholders for further values. Names become numbers, because frozen rows have none."""
+    given = statement.placeholders
+    first_call = calls[0].start if calls else len(statement.text)
+    if all(each.text == "?" and each.start < first_call for each in given.all):
+        return [_replace(call, "?") for call in calls]
+    return [
+        *(Edit(each.start, each.stop, f"?{each.number}") for each in given.all),
+        *(_replace(call, f"?{number}") for number, call in enumerate(calls, given.count + 1)),
+    ]
+
+
+# Times
+
+
+def _bound_clocks(
+    calls: Calls, values: Sequence[Value]
+) -> Iterator[tuple[tree.Call, tree.Parameter, Meaning]]:
+    """Yield the placeholders whose values mean the current time."""
+    for call in calls.all:
+        for time in map(bare, times_of(call)):
+            if isinstance(time, tree.Parameter):
+                meaning = meaning_of(values[time.number - 1])
+                if meaning in CURRENT_TIME:
+                    yield call, time, meaning
+
+
+def _show_milliseconds(call: tree.Call, meaning: Meaning) -> list[Edit]:
+    """Keep the milliseconds of the time 'subsec' with a last modifier. Some others have to be the first."""
+    is_needed = meaning is Meaning.SUBSECOND and call.function != "timediff"
+    return [_add_argument(call, "subsec")] if is_needed else []
+
+
+def _add_argument(call: tree.Call, text: str) -> Edit:
+    closing = call.stop - 1
+    return Edit(closing, closing, f", '{text}'" if call.arguments else f"'{text}'")
+
+
+def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema | None) -> None:
+    """Refuse "now" in double quotes if there may be a column of this name: it would mean that."""
+    if not isinstance(time, tree.Reference):
+        return
+    root, word = statement.tree, time.name.folded
+    times = (each for call in calls_in(statement).all for each in times_of(call))
+    harmless: set[tree.Name | None] = {name for each in times for name in each.walk(tree.Name)}
+    if isinstance(root, tree.Query) and root.select:  # as in SELECT date("now") AS now
+        harmless |= {
+            each.alias for each in root.select.columns if isinstance(each, tree.ResultColumn)
+        }
+    for name in root.walk(tree.Name):
+        table = schema.table(name.folded) if schema else None
+        if (table and table.column(word)) or (name.folded == word and name not in harmless):
+            raise ProgrammingError(
+                f"{statement.text_of(time)} may be a column or the text {word!r} here: "
+                "write a text in single quotes, and the table's name before a column"
+            )
+
+
+def _refuse_zones(statement: Statement, values: Sequence[Value]) -> None:
+    for call in calls_in(statement).all:
+        for modifier in modifiers_of(call):
+            if known_meaning(modifier, values) is Meaning.ZONE:
+                raise NotSupportedError(
+                    f"{call.function}() with the modifier {statement.text_of(modifier)} depends on the time "
+                    "zone of each node: convert the time in the program and bind it"
+                )

@@ -1,247 +1,207 @@
-"""Warns of writes that the driver cannot make the same on every node."""
+"""Warn of writes that the driver cannot make the same on every node."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain
 
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
-from pyrqlite._sql.ddl import Tokens, read_table
-from pyrqlite._sql.dml import Insert, assignments, parse_insert, target
-from pyrqlite._sql.functions import Source, find_calls, sources_of
-from pyrqlite._sql.identifiers import fold, is_name
-from pyrqlite._sql.schema import Schema, Table, Trigger, View, reachable
-from pyrqlite._sql.select import is_distinct_from
-from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.tokens import Token
-
-
-@dataclass(frozen=True)
-class Cause:
-    """A reason for a warning, and the key under which the driver warns only once."""
-
-    key: tuple[str, ...]
-    message: str
-
+from pyrqlite._plan.determinism.random_values import has_one_row
+from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
+from pyrqlite._sql import tree
+from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger, View, reachable
+from pyrqlite._sql.statement import Statement
 
 _VARIES = Source.CLOCK | Source.RANDOM | Source.ZONE
 _INSTEAD = "make the value in the program and bind it"
-
-
-def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
-    """Return the causes for a DeterminismWarning in a write or definition that is not yet completed.
-
-    The caller warns once for each key.
-    """
-    if statement.kind is StatementKind.WRITE:
-        causes = _Finder(statement, schema).causes()
-    elif statement.kind is StatementKind.DEFINITION:
-        causes = _definition_causes(statement)
-    else:
-        return ()
-    return tuple({cause.key: cause for cause in causes}.values())
-
-
-def _definition_causes(statement: Statement) -> Iterator[Cause]:
-    """Yield what a CREATE adds to the schema that will differ between nodes."""
-    words = [token.keyword for token in statement.tokens[:3]]
-    if words[:1] != ["CREATE"]:
-        return
-    name = next((t.name for t in statement.tokens[1:] if t.keyword not in _HEAD), "")
-    if "TABLE" in words and _varies(read_table(statement.text).checks):
-        yield _schema_cause("check", name)
-    for kind in {"TRIGGER", "VIEW"} & {*words}:
-        if sources_of(statement.text) & _VARIES:
-            yield _schema_cause(kind.lower(), name)
-
-
-_HEAD = frozenset({"UNIQUE", "TABLE", "TRIGGER", "VIEW", "IF", "NOT", "EXISTS"})
-
-
-def _varies(checks: Sequence[Tokens]) -> bool:
-    """Return whether a CHECK reads more than the row."""
-    return any(next(find_calls(check), None) is not None for check in checks)
-
-
 _MESSAGES = {
-    "trigger": f"trigger {{}} reads a clock, a random source or a time zone, and so writes other values on every "
-    f"node, and others again when a node restarts: {_INSTEAD}",
+    "extension": "{}() reads the clock of each node, and the driver cannot replace it: " + _INSTEAD,
+    "trigger": "trigger {} reads a clock, a random source or a time zone, perhaps through a DEFAULT, and so writes "
+    "other values on every node, and others again when a node restarts: " + _INSTEAD,
     "view": "view {} reads a clock, a random source or a time zone: what is written from it differs between nodes; "
     "bind the value instead",
     "check": "a CHECK of {} reads a clock, a random source or a time zone, and so one node may refuse what another "
     "accepts: check the value in the program",
+    "zone": "the DEFAULT of {}.{} depends on the time zone of each node: " + _INSTEAD,
+    "default": "a NULL for {}.{} would be replaced by its DEFAULT, which differs on every node: give the column a "
+    "value",
+    "order": "INSERT ... SELECT into {} has no ORDER BY: each node takes the rows in an order of its own, which "
+    "decides their keys or which of them conflict; ORDER BY a unique key, or give the keys",
+    "from": "UPDATE {} ... FROM takes one of several matching rows, on each node perhaps another: make sure that "
+    "no more than one matches",
+    "limit": "a LIMIT without ORDER BY in a write to {} takes the rows that each node finds first: ORDER BY a "
+    "unique key",
+    "steps": "UPDATE {} moves rows along a unique index one by one: on a node that takes them in another order the "
+    "whole transaction may fail, and be missing there; update row by row, or move the values out of the way first",
+    "rowid": "a write uses the rowid of {}, which is not an INTEGER PRIMARY KEY: each node can number these rows "
+    "anew (VACUUM), and may then write others, or fail; give the table a key",
 }
 
 
-def _schema_cause(kind: str, name: str) -> Cause:
-    return Cause((kind, fold(name)), _MESSAGES[kind].format(name))
+@dataclass(frozen=True)
+class Cause:
+    """A reason for a DeterminismWarning."""
+
+    key: tuple[str, ...]  # the driver warns once for each
+    message: str
 
 
-class _Finder:
-    """Finds the causes in one write."""
-
-    def __init__(self, statement: Statement, schema: Schema) -> None:
-        self.statement = statement
-        self.tokens = statement.tokens
-        self.schema = schema
-        self.insert = parse_insert(statement)
-        self.name = target(statement).table
-        self.table = schema.table(self.name)
-
-    def causes(self) -> Iterator[Cause]:
-        """Yield all causes, some perhaps twice."""
-        yield from self._of_schema()
-        yield from self._of_order()
-        if self.insert is not None and self.table is not None:
-            yield from self._of_defaults(self.insert, self.table)
-        if self.statement.verb == "UPDATE" and self.table is not None:
-            yield from self._of_steps(self.table)
-        yield from self._of_rowids()
-
-    def _of_schema(self) -> Iterator[Cause]:
-        """Yield triggers, CHECKs and views that read a clock."""
-        for trigger in self._triggers():
-            if trigger.sources & _VARIES or self._leaves_out_default(trigger):
-                yield _schema_cause("trigger", trigger.name)
-        if (
-            self.table is not None
-            and self.statement.verb != "DELETE"
-            and _varies(self.table.text.checks)
-        ):
-            yield _schema_cause("check", self.table.name)
-        for view in reachable(self._views(self.tokens), lambda view: self._views(view.tokens)):
-            if view.sources & _VARIES:
-                yield _schema_cause("view", view.name)
-
-    def _triggers(self) -> list[Trigger]:
-        """Return the triggers that the write fires, and those that they fire in turn."""
-        events = {"INSERT"} if self.insert is not None else {self.statement.verb}
-        if self.insert is not None and self.insert.updates:
-            events.add("UPDATE")
-        if self.insert is not None and self.insert.resolution == "REPLACE":
-            events.add("DELETE")
-        on = self.schema.triggers_on
-        fired = (trigger for trigger in on(self.name) if trigger.text.event in events)
-        return reachable(fired, lambda trigger: chain.from_iterable(map(on, trigger.text.writes)))
-
-    def _leaves_out_default(self, trigger: Trigger) -> bool:
-        """Return whether a trigger inserts rows without a column whose DEFAULT reads a clock."""
-        tokens = trigger.text.tokens
-        if not {token.keyword for token in tokens} & {"INSERT", "REPLACE"}:
-            return False
-        names = {fold(token.name) for token in tokens}
-        return any(
-            column.default_source and fold(column.name) not in names
-            for table in filter(None, map(self.schema.table, trigger.text.writes))
-            for column in table.insertable
-        )
-
-    def _views(self, tokens: Tokens) -> Iterator[View]:
-        """Yield the views that these tokens name."""
-        return filter(None, (self.schema.view(token.name) for token in tokens))
-
-    def _of_defaults(self, insert: Insert, table: Table) -> Iterator[Cause]:
-        """Yield DEFAULTs in a time zone, and those that REPLACE puts in place of a NULL from a query."""
-        for column in omitted_defaults(insert, table):
-            if column.default_source & Source.ZONE:
-                yield Cause(
-                    ("zone", fold(table.name), fold(column.name)),
-                    f"the DEFAULT of {table.name}.{column.name} depends on the time zone of each node: "
-                    f"{_INSTEAD}",
-                )
-        for column in table.columns:
-            if insert.cores and replaces_null(table, column, insert.resolution):
-                yield Cause(
-                    ("default", fold(table.name), fold(column.name)),
-                    f"a NULL for {table.name}.{column.name} would be replaced by its DEFAULT, which differs on "
-                    "every node: give the column a value",
-                )
-
-    def _of_order(self) -> Iterator[Cause]:
-        """Yield effects that depend on the order in which a node finds the rows."""
-        if self.insert is not None and self._takes_any_order(self.insert):
-            yield Cause(
-                ("order", self.name),
-                f"INSERT ... SELECT into {self.name} has no ORDER BY: each node takes the rows in an order of "
-                "its own, which decides their keys or which of them conflict; ORDER BY a unique key, or give "
-                "the keys",
-            )
-        if self.statement.verb == "UPDATE" and any(
-            token.keyword == "FROM" and not is_distinct_from(self.tokens, index)
-            for index, token in self.statement.top_level()
-        ):
-            yield Cause(
-                ("from", self.name),
-                f"UPDATE {self.name} ... FROM takes one of several matching rows, on each node perhaps another: "
-                "make sure that no more than one matches",
-            )
-        if _has_limit_without_order(self.tokens):
-            yield Cause(
-                ("limit", self.name),
-                f"a LIMIT without ORDER BY in a write to {self.name} takes the rows that each node finds first: "
-                "ORDER BY a unique key",
-            )
-
-    def _takes_any_order(self, insert: Insert) -> bool:
-        """Return whether the order of a query's rows has an effect, and is not given."""
-        if not insert.cores or insert.at_most_one_row:
-            return False
-        key = self.table.rowid_column if self.table is not None else None
-        makes_keys = (
-            key is not None and insert.columns is not None and fold(key.name) not in insert.columns
-        )
-        resolves = insert.upsert or insert.resolution in ("IGNORE", "REPLACE")
-        order = self.statement.find("ORDER", start=insert.source)
-        return (makes_keys or resolves) and (order is None or order >= insert.source_end)
-
-    def _of_steps(self, table: Table) -> Iterator[Cause]:
-        """Yield an UPDATE such as `SET place = place + 1`: in another order, the next row is in the way."""
-        unique = {fold(name) for index in table.unique_indexes for name in index.columns if name}
-        unique |= {fold(column.name) for column in table.primary_key}
-        moved = False
-        for columns, start, stop in assignments(self.statement):
-            value = self.tokens[start:stop]
-            named = unique & set(columns) & {fold(token.name) for token in value}
-            moved = moved or bool(named and {"+", "-"} & {token.text for token in value})
-        if moved and not table.is_found_by_key(self.statement):
-            yield Cause(
-                ("steps", self.name),
-                f"UPDATE {self.name} moves rows along a unique index one by one: on a node that takes them in "
-                "another order the whole transaction may fail, and be missing there; update row by row, or move "
-                "the values out of the way first",
-            )
-
-    def _of_rowids(self) -> Iterator[Cause]:
-        """Yield rowids that each node can number in its own way."""
-        names = {fold(t.name) for t in self.tokens[: self.statement.returning] if is_name(t)}
-        tables = [table for table in map(self.schema.table, sorted(names)) if table is not None]
-        for name in names:
-            owners = [table for table in tables if table.is_rowid(name)]
-            if (
-                owners
-                and all(table.rowid_column is None for table in owners)
-                and all(table.column(name) is None for table in tables)
-            ):
-                called = owners[0].name
-                yield Cause(
-                    ("rowid", fold(called)),
-                    f"a write to {self.name} uses the {name} of {called}, which is not an INTEGER PRIMARY KEY: "
-                    "each node can number these rows anew (VACUUM), and may then write others, or fail; give "
-                    "the table a key",
-                )
+def _cause(kind: str, *names: str) -> Cause:
+    return Cause((kind, *map(fold, names)), _MESSAGES[kind].format(*names))
 
 
-def _has_limit_without_order(tokens: Sequence[Token]) -> bool:
+def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
+    """Return the causes in a write or definition that is not yet completed."""
+    match root := statement.tree:
+        case tree.Insert() | tree.Update() | tree.Delete():
+            return tuple(dict.fromkeys(_causes_in(root, schema)))
+        case tree.CreateTable() if any(map(sources_of, root.walk(tree.Check))):
+            return (_cause("check", root.name.name.text),)
+        case tree.CreateTrigger() | tree.CreateView() if sources_of(root) & _VARIES:
+            return (_cause(root.kind, root.name.name.text),)
+        case tree.Unknown(names=names):
+            triggers = [trigger for name in names for trigger in schema.triggers_on(name.folded)]
+            return (*_of_triggers(triggers, schema), *_of_views(names, schema))
+    return ()
+
+
+def extension_clocks(calls: Iterable[tree.Call]) -> list[Cause]:
+    """Return a cause for each call that reads the clock of an extension."""
+    return [
+        _cause("extension", call.function) for call in calls if call.function in EXTENSION_CLOCKS
+    ]
+
+
+def _causes_in(write: tree.Write, schema: Schema) -> Iterator[Cause]:
+    target = write.target.name.folded
+    table = schema.table(target)
+    # One walk serves all rules. What RETURNING computes is not stored.
+    parts = (part for part in write.children() if part is not write.returning)
+    nodes = [node for part in parts for node in part.walk(tree.Node)]
+    names = [node for node in nodes if isinstance(node, tree.Name)]
+
+    yield from _of_triggers(fired_triggers(write, schema), schema)
+    if table and table.check_sources and not isinstance(write, tree.Delete):
+        yield _cause("check", table.name)
+    yield from _of_views(names, schema)
+    match write:
+        case tree.Insert():
+            if _takes_any_order(write, table):
+                yield _cause("order", target)
+            if table:
+                yield from _of_defaults(write, table)
+        case tree.Update():
+            if write.from_:
+                yield _cause("from", target)
+            if table and _moves_unique_values(write, table) and not _compares_key(write, table):
+                yield _cause("steps", target)
+    if _has_limit_without_order([write, *nodes]):
+        yield _cause("limit", target)
+    yield from _of_rowids({name.folded for name in names}, schema)
+
+
+# Clocks in the schema
+
+
+def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]:
+    for trigger in triggers:
+        uses_default = any(_uses_default(write, schema) for write in writes_of(trigger.definition))
+        if uses_default or trigger.sources & _VARIES:
+            yield _cause("trigger", trigger.name)
+        if schema.views:
+            yield from _of_views(_tables_read(trigger.definition), schema)
+
+
+def _uses_default(write: tree.Write, schema: Schema) -> bool:
+    """Return whether a write may store a DEFAULT that is not deterministic."""
+    table = schema.table(write.target.name.folded)
+    if table is None or isinstance(write, tree.Delete):
+        return False
+    if isinstance(write, tree.Insert) and omitted_defaults(write, table):
+        return True
+    return any(replaces_null(table, column, write.resolution) for column in table.columns)
+
+
+def _of_views(names: Iterable[tree.Name], schema: Schema) -> Iterator[Cause]:
+    def views(names: Iterable[tree.Name]) -> Iterator[View]:
+        return filter(None, (schema.views.get(name.folded) for name in names))
+
+    for view in reachable(views(names), lambda view: views(_tables_read(view.definition))):
+        if view.sources & _VARIES:
+            yield _cause("view", view.name)
+
+
+def _tables_read(definition: tree.Node) -> list[tree.Name]:
+    if isinstance(definition, tree.Unknown):
+        return definition.names
+    return [table.name.name for table in definition.walk(tree.Table)]
+
+
+def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:
+    """Yield DEFAULTs in a time zone, and those that REPLACE puts in place of a NULL from a query."""
+    for column in omitted_defaults(insert, table):
+        if column.default_source & Source.ZONE:
+            yield _cause("zone", table.name, column.name)
+    for column in table.columns if insert.query else ():
+        if replaces_null(table, column, insert.resolution):
+            yield _cause("default", table.name, column.name)
+
+
+# The order in which a node finds rows
+
+
+def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
+    """Return whether the order of a query's rows has an effect, and is not given."""
+    if insert.query is None or insert.query.order or has_one_row(insert):
+        return False
+    key = table.rowid_column if table else None
+    makes_keys = key and insert.columns and fold(key.name) not in insert.columns.folded
+    return bool(makes_keys or insert.upserts or insert.resolution in ("IGNORE", "REPLACE"))
+
+
+def _has_limit_without_order(nodes: Sequence[tree.Node]) -> bool:
     """Return whether a LIMIT chooses among rows without an order. In EXISTS no order matters."""
-    ordered = [False]
-    for index, token in enumerate(tokens):
-        if token.text == "(":
-            ordered.append(tokens[index - 1].keyword == "EXISTS")
-        elif token.text == ")":
-            ordered = ordered[:-1] or [False]
-        elif token.keyword == "ORDER":
-            ordered[-1] = True
-        elif token.keyword == "LIMIT" and not ordered[-1]:
-            return True
+    tested = {node.subquery.query for node in nodes if isinstance(node, tree.Exists)}
+    return any(
+        node.limit and not node.order and node not in tested
+        for node in nodes
+        if isinstance(node, (tree.Query, tree.Update, tree.Delete))
+    )
+
+
+def _moves_unique_values(update: tree.Update, table: Table) -> bool:
+    """Return whether it is like `SET place = place + 1`: in another order, the next row is in the way."""
+    unique = {fold(name) for index in table.unique_indexes for name in index.columns if name}
+    unique |= {fold(column.name) for column in table.primary_key}
+    for assignment in update.assignments:
+        moved, value = unique & {name.folded for name in assignment.columns}, assignment.value
+        if moved and any(each.name.folded in moved for each in value.walk(tree.Reference)):
+            operators = {each.operator for each in value.walk(tree.Binary)}
+            operators |= {each.operator for each in value.walk(tree.Unary)}
+            if operators & {"+", "-"}:
+                return True
     return False
+
+
+def _compares_key(update: tree.Update, table: Table) -> bool:
+    """Return whether WHERE compares all columns of a key with a value."""
+    compared = set()
+    for condition in tree.conjuncts(update.where):
+        match condition:
+            case tree.Binary(tree.Reference(name=name), "=") | tree.Binary(
+                _, "=", tree.Reference(name=name)
+            ):
+                compared.add(name.folded)
+    return any(all(fold(column.name) in compared for column in key) for key in table.keys)
+
+
+def _of_rowids(names: set[str], schema: Schema) -> Iterator[Cause]:
+    """Yield rowids that each node can number in its own way."""
+    for rowid in names.intersection(ROWID_NAMES):
+        tables = [*filter(None, map(schema.table, sorted(names)))]
+        owners = [table for table in tables if table.is_rowid(rowid)]
+        is_column = any(table.column(rowid) for table in tables)
+        if owners and not is_column and not any(table.rowid_column for table in owners):
+            yield _cause("rowid", owners[0].name)

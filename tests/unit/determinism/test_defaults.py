@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from pyrqlite._plan.determinism.defaults import complete
 from pyrqlite._plan.determinism.freeze import Context, Frozen, freeze, freeze_rows
-from pyrqlite._sql.dml import parse_insert
+from pyrqlite._sql import tree
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import NotSupportedError
 from pyrqlite.types import Value
@@ -159,7 +159,7 @@ def test_completing_again_adds_nothing() -> None:
         once = complete(parse(sql), SCHEMA)
         again = complete(once, SCHEMA)
         columns = [
-            insert.columns if insert else None for insert in map(parse_insert, (once, again))
+            [names.folded for names in each.tree.walk(tree.NameList)] for each in (once, again)
         ]
         assert columns[0] == columns[1]
         if "REPLACE" not in sql and "lenient" not in sql:
@@ -183,7 +183,6 @@ def test_each_row_gets_random_values_of_its_own() -> None:
 @pytest.mark.parametrize(
     "sql",
     [
-        "INSERT INTO chance(id) SELECT a FROM source",
         "INSERT INTO chance(id) SELECT 1 UNION SELECT 1",
         "INSERT INTO chance(id) VALUES (1) UNION VALUES (2)",
     ],
@@ -214,9 +213,7 @@ def test_many_rows_get_the_instant_as_a_constant_and_random_values_as_parameters
     assert "'2026-11-23 12:00:00'" in rows.text
     completed = complete(parse("INSERT INTO chance(id) VALUES (:id)"), SCHEMA)
     rows = freeze_rows(completed, [[1], [2]], Context(NOON, random.Random(1).randbytes))
-    assert rows.text == (
-        'INSERT INTO chance(id, "token", "n") VALUES (?1, (lower ( hex ( ?2 ) )), (?3))'
-    )
+    assert rows.text == ('INSERT INTO chance(id, "token", "n") VALUES (?1, lower(hex(?2)), ?3)')
     connection = database()
     connection.executemany(rows.text, rows.rows)
     assert len(set(connection.execute("SELECT token, n FROM chance"))) == 2

@@ -16,7 +16,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan.determinism.calls import calls_in
+from pyrqlite._plan.determinism.constants import plan_constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, Frozen, freeze, freeze_rows
+from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.functions import Meaning, meaning_of
 from pyrqlite._sql.statement import parse
 from pyrqlite._sql.tokens import TokenKind, significant, tokenize
@@ -47,7 +49,15 @@ def context(now: datetime = NOON, seed: int = 1) -> Context:
 
 
 def frozen(sql: str, *values: Value) -> Frozen:
-    return freeze(parse(sql), values, context())
+    return freeze(plan_constants(parse(sql), None).statement, values, context())
+
+
+def run_frozen(sql: str, *values: Value) -> None:
+    result = frozen(sql, *values)
+    try:
+        database().execute(result.text, tuple(result.values))
+    except apsw.SQLError as error:
+        raise statement_error(str(error)) from error
 
 
 def database() -> apsw.Connection:
@@ -393,7 +403,7 @@ SAME = [
 def test_what_reads_no_clock_stays_as_it_is(sql: str) -> None:
     values: list[Value] = ["now"]
     assert not calls_in(parse(sql)).all
-    result = frozen(sql, *values)
+    result = freeze(parse(sql), values, context())
     assert result.text == parse(sql).text
     assert list(result.values) == values
 
@@ -412,13 +422,13 @@ T = "2026-11-23 12:00:00.123Z"
         (
             "DELETE FROM t WHERE a > date(?1) OR b = ?1",
             ["now"],
-            f"DELETE FROM t WHERE a > date('{T}') OR b = ?1",
+            f"DELETE FROM t WHERE a > date(coalesce('{T}', ?1)) OR b = ?1",
             ["now"],
         ),
         (
             "DELETE FROM t WHERE a > date(:t) OR b = ? OR c = :t OR d = ?",
             ["now", 1, 2],
-            f"DELETE FROM t WHERE a > date('{T}') OR b = ?2 OR c = ?1 OR d = ?3",
+            f"DELETE FROM t WHERE a > date(coalesce('{T}', :t)) OR b = ? OR c = :t OR d = ?",
             ["now", 1, 2],
         ),
         # 'subsec' as a time is now with milliseconds.
@@ -438,7 +448,7 @@ T = "2026-11-23 12:00:00.123Z"
 def test_texts_and_values(
     sql: str, values: list[Value], text: str | None, bound: list[Value]
 ) -> None:
-    result = frozen(sql, *values)
+    result = freeze(parse(sql), values, context())
     if text is not None:
         assert result.text == text
     assert list(result.values) == bound
@@ -506,7 +516,7 @@ RANDOM_OFTEN = [
     "UPDATE t SET a = (SELECT random())",
     "DELETE FROM t WHERE a = randomblob(2)",
     "CREATE TABLE r AS SELECT random() FROM t",
-    "INSERT INTO t SELECT value, random() FROM json_each('[1]')",
+    "INSERT INTO t SELECT value, random() FROM json_each('[1, 2]')",
 ]
 
 
@@ -522,7 +532,7 @@ def test_one_random_value_for_one_row_is_replaced(sql: str) -> None:
 @pytest.mark.parametrize("sql", RANDOM_OFTEN)
 def test_one_random_value_for_many_rows_is_refused(sql: str) -> None:
     with pytest.raises(NotSupportedError, match="bind them"):
-        frozen(sql)
+        run_frozen(sql)
 
 
 @pytest.mark.parametrize(
@@ -544,28 +554,8 @@ def test_queries_stay_random(sql: str) -> None:
         ("DELETE FROM t WHERE a < datetime(b, ?)", ["LocalTime"], "time zone"),
         ("CREATE TABLE x AS SELECT date(a, 'localtime') FROM t", [], "time zone"),
         ("DELETE FROM t WHERE a < datetime(b, 'local' || 'time')", [], "time zone"),
-        ("INSERT INTO t VALUES (datetime('n' || ?))", ["ow"], "put together"),
-        ("INSERT INTO t VALUES (datetime(lower('NOW')))", [], "put together"),
-        ("INSERT INTO t VALUES (date(CAST('now' AS TEXT)))", [], "put together"),
-        ("INSERT INTO t VALUES (date((SELECT 'now')))", [], "put together"),
-        ("INSERT INTO t VALUES (date(char(110, 111, 119)))", [], "put together"),
-        ("INSERT INTO t VALUES (date(substr(?, 2)))", ["snow"], "put together"),
-        ("INSERT INTO t VALUES (date(iif(1, 'subsec', 0)))", [], "put together"),
-        ("UPDATE t SET a = date(coalesce(a, 'now'))", [], "put together"),
-        ("UPDATE t SET a = date(datetime('n' || 'ow'))", [], "put together"),
-        ("UPDATE t SET a = date(strftime('now', '2020-01-01'))", [], "put together"),
-        (
-            "WITH n(x) AS (SELECT 'now') INSERT INTO t(a) SELECT datetime(x) FROM n",
-            [],
-            "put together",
-        ),
-        ("INSERT INTO t(a) SELECT date(x) FROM (SELECT ? AS x)", ["now"], "put together"),
-        ("UPDATE t SET a = date(n.column1) FROM (VALUES (1), ('Now')) AS n", [], "put together"),
-        (
-            "INSERT INTO k VALUES (?, 1) ON CONFLICT DO UPDATE SET y = date(excluded.x)",
-            ["now"],
-            "put together",
-        ),
+        ("INSERT INTO t(a) VALUES (datetime(iif(1, 'subsec', 0)))", [], "subsec"),
+        ("INSERT INTO t(a) VALUES (date(iif(random() > 0, 'now', 0)))", [], "random text"),
         ("INSERT INTO t VALUES (uuid4())", [], "bind it"),
         ("INSERT INTO t VALUES (randomblob(?))", [4], "os.urandom"),
         ("INSERT INTO t VALUES (randomblob(9999999))", [], "os.urandom"),
@@ -575,15 +565,15 @@ def test_what_cannot_be_made_constant_is_refused(
     sql: str, values: list[Value], message: str
 ) -> None:
     with pytest.raises(NotSupportedError, match=message):
-        frozen(sql, *values)
+        run_frozen(sql, *values)
 
 
 @pytest.mark.parametrize(
     ("sql", "values"),
     [
-        ("INSERT INTO t VALUES (datetime(replace(?, 'T', ' ')))", ["2020-01-01T12:00"]),
-        ("INSERT INTO t VALUES (date(? || '-01'))", ["2020-01"]),
-        ("INSERT INTO t VALUES (datetime(? / 1000, 'unixepoch'))", [1_700_000_000_000]),
+        ("INSERT INTO t(a) VALUES (datetime(replace(?, 'T', ' ')))", ["2020-01-01T12:00"]),
+        ("INSERT INTO t(a) VALUES (date(? || '-01'))", ["2020-01"]),
+        ("INSERT INTO t(a) VALUES (datetime(? / 1000, 'unixepoch'))", [1_700_000_000_000]),
         ("UPDATE t SET a = date(b || '-01', '+' || ? || ' minutes', ? || ' seconds')", [1, 2]),
         ("UPDATE t SET a = date(substr(b, 1, 10), printf('%+d days', a))", []),
         ("UPDATE t SET a = date(coalesce(a, b))", []),
@@ -591,11 +581,37 @@ def test_what_cannot_be_made_constant_is_refused(
         ("UPDATE t SET a = date(datetime(b, '+1 day'))", []),
         ("UPDATE t SET a = 'now', b = date(b) WHERE a = ? AND b <> 'now'", ["now"]),
         ("INSERT INTO t SELECT ?, date(a) FROM t", ["then"]),
+        ("INSERT INTO t(a) VALUES (datetime('n' || ?))", ["ow"]),
+        ("INSERT INTO t(a) VALUES (datetime(lower('NOW')))", []),
+        ("INSERT INTO t(a) VALUES (date(CAST('now' AS TEXT)))", []),
+        ("INSERT INTO t(a) VALUES (date((SELECT 'now')))", []),
+        ("INSERT INTO t(a) VALUES (date(char(110, 111, 119)))", []),
+        ("INSERT INTO t(a) VALUES (date(substr(?, 2)))", ["snow"]),
+        ("UPDATE t SET a = date(coalesce(a, 'now'))", []),
+        ("UPDATE t SET a = date(datetime('n' || 'ow'))", []),
+        ("UPDATE t SET a = date(strftime('now', '2020-01-01'))", []),
+        ("WITH n(x) AS (SELECT 'now') INSERT INTO t(a) SELECT datetime(x) FROM n", []),
+        ("INSERT INTO t(a) SELECT date(x) FROM (SELECT ? AS x)", ["now"]),
+        ("UPDATE t SET a = date(n.column1) FROM (VALUES (1), ('Now')) AS n", []),
+        ("INSERT INTO k VALUES (1, ?) ON CONFLICT DO UPDATE SET y = date(excluded.y)", ["now"]),
+        ("UPDATE t SET a = date(coalesce(date(nullif(b, ?)), b, ?)), b = ?", [1, 2, 3]),
+        ("CREATE TABLE made AS SELECT date(b) FROM t", []),
+        ('INSERT INTO u(x) SELECT "date(b)" FROM (SELECT date(b) FROM t)', []),
     ],
 )
-def test_expressions_that_cannot_become_now_pass(sql: str, values: list[Value]) -> None:
-    result = frozen(sql, *values)
-    assert (result.text, list(result.values)) == (sql, values)
+def test_a_computed_time_never_reads_the_clock_of_a_node(sql: str, values: list[Value]) -> None:
+    wanted = _after(1_795_435_200_123, sql, values)
+    assert isinstance(wanted[0], Answer)
+    assert _after(0, *frozen(sql, *values)) == wanted
+
+
+def test_a_write_that_does_not_parse_is_refused_if_it_may_read_a_clock() -> None:
+    deep = "UPDATE t SET a = " + "(" * 400 + "{}" + ")" * 400
+    assert frozen(deep.format(1)).text == deep.format(1)
+    with pytest.raises(NotSupportedError, match="clock"):
+        frozen(deep.format("date()"))
+    with pytest.raises(ProgrammingError, match="syntax error"):
+        frozen("UPDATE t SET a = date() WHER b")
 
 
 def test_a_time_in_double_quotes_must_not_be_a_column_too() -> None:
@@ -663,8 +679,6 @@ def test_a_value_that_is_now_is_replaced_row_by_row() -> None:
         ("INSERT INTO t VALUES (datetime(?1), ?1)", ["now"]),
         ("INSERT INTO t VALUES (datetime(?), 1)", ["subsec"]),
         ("INSERT INTO t VALUES (datetime(a, ?), 1)", ["localtime"]),
-        ("INSERT INTO t VALUES (datetime('n' || ?), 1)", ["ow"]),
-        ("UPDATE t SET a = random() WHERE b = ?", [1]),
     ):
         with pytest.raises(NotSupportedError):
             freeze_rows(parse(sql), [["2020-01-01"], row], context())

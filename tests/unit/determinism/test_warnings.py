@@ -5,6 +5,7 @@ from __future__ import annotations
 import apsw
 import pytest
 
+from pyrqlite._plan.determinism.constants import plan_constants
 from pyrqlite._plan.determinism.warnings import write_causes
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import DeterminismWarning
@@ -125,3 +126,33 @@ def test_messages_say_what_to_do() -> None:
     [cause] = write_causes(parse("UPDATE watched SET a = 1"), SCHEMA)
     assert "bind" in cause.message
     assert issubclass(DeterminismWarning, UserWarning)
+
+
+@pytest.mark.parametrize(
+    ("sql", "keys"),
+    [
+        ("UPDATE parent SET created = 1", [("trigger", "same_name")]),
+        ("DELETE FROM parent", [("trigger", "cascaded"), ("trigger", "orphaned")]),
+        ("INSERT INTO parent VALUES (1, 2)", []),
+        ("INSERT INTO parent VALUES (1, time_to_unix(now()))", [("extension", "now")]),
+        ("INSERT INTO timed DEFAULT VALUES", [("extension", "time_now")]),
+        ("DELETE FROM timed", [("trigger", "extended")]),
+        ("SELECT time_now()", []),
+    ],
+)
+def test_clocks_that_a_write_reaches(sql: str, keys: list[tuple[str, ...]]) -> None:
+    database = apsw.Connection(":memory:")
+    database.execute("""
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE parent(id INTEGER PRIMARY KEY, created);
+        CREATE TABLE child(id INTEGER PRIMARY KEY REFERENCES parent ON DELETE CASCADE);
+        CREATE TABLE toy(owner REFERENCES child ON DELETE SET NULL);
+        CREATE TABLE audit(what, created DEFAULT CURRENT_TIMESTAMP);
+        CREATE TABLE timed(at DEFAULT (time_now()));
+        CREATE TRIGGER complete AFTER INSERT ON parent BEGIN INSERT INTO audit VALUES (1, 2); END;
+        CREATE TRIGGER same_name AFTER UPDATE ON parent BEGIN INSERT INTO audit(what) VALUES (old.created); END;
+        CREATE TRIGGER cascaded AFTER DELETE ON child BEGIN INSERT INTO audit(what) VALUES (1); END;
+        CREATE TRIGGER orphaned AFTER UPDATE ON toy BEGIN INSERT INTO audit(what) VALUES (2); END;
+        CREATE TRIGGER extended AFTER DELETE ON timed BEGIN INSERT INTO audit VALUES (1, time_since(old.at)); END;
+    """)
+    assert [cause.key for cause in plan_constants(parse(sql), schema_of(database)).causes] == keys

@@ -1,0 +1,139 @@
+"""A column or an expression may give the text 'now'. A date function would then read the clock of each node.
+
+Only the server knows such a value. So the driver adds a test, and `freeze` puts the client's time into it:
+
+    date(at)
+    date(CASE WHEN <at means now> THEN strftime('%Y-%m-%d %H:%M:%fZ') ELSE at END)
+
+No constant can replace a time zone. If a computed modifier is one, the write fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pyrqlite._plan.determinism.calls import keep_names, unnamed_results
+from pyrqlite._protocol.errors import refuse_with
+from pyrqlite._sql import tree
+from pyrqlite._sql.functions import (
+    Source,
+    is_computed,
+    may_have_calls,
+    modifiers_of,
+    sources_of,
+    times_of,
+)
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.splice import Edit, splice
+from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite.errors import NotSupportedError
+
+_Test = tuple[str, str]  # the SQL before and after an argument
+
+_NOW = "strftime('%Y-%m-%d %H:%M:%fZ')"
+_NO_SUBSEC = refuse_with("a computed time is subsec: write it as a literal, or bind it")
+_NO_ZONE = refuse_with(
+    "a computed modifier depends on the time zone of each node: convert the time in the program"
+)
+# printf stops at a NUL, as date functions do. The dot keeps `freeze` from taking these texts for times.
+_STORED_TIME = (
+    "CASE WHEN printf('%s.', lower(",
+    f")) IN ('now.', 'subsec.', 'subsecond.') THEN {_NOW}",
+)
+_MODIFIER = "CASE WHEN printf('%s.', lower(", f")) IN ('localtime.', 'utc.') THEN {_NO_ZONE}"
+# 'subsec' would also change the format of the result, which a test inside the call cannot do.
+_OTHER_TIME = (
+    "CASE printf('%.6s.', lower(",
+    f")) WHEN 'now.' THEN {_NOW} WHEN 'subsec.' THEN {_NO_SUBSEC}",
+)
+
+
+def guard_computed_times(statement: Statement, schema: Schema | None) -> Statement:
+    """Return a write with a test around each computed time and modifier; any other statement as it is.
+
+    Raises NotSupportedError for a random text, because the test would see another one than the function.
+    """
+    if not may_have_calls(statement.text):
+        return statement
+    root = statement.tree
+    if not isinstance(root, tree.Write | tree.CreateTableAs):
+        return statement
+    tests = dict(_tests(root, schema))
+    if not tests:
+        return statement
+    edits = keep_names(unnamed_results(root), list(tests))
+    # Inner arguments come first, so that the copy of an outer one has their tests too.
+    for argument in sorted(tests, key=lambda argument: argument.stop):
+        if sources_of(argument) & Source.RANDOM:
+            raise NotSupportedError(
+                f"the random text {statement.text_of(argument)} could make a date function read the clock of "
+                "each node: compute the time in the program and bind it"
+            )
+        before, after = tests[argument]
+        copy = _copy(statement, argument, edits)
+        edits.append(Edit(argument.start, argument.start, before))
+        edits.append(Edit(argument.stop, argument.stop, f"{after} ELSE {copy} END"))
+    return parse_once(splice(statement.text, edits))
+
+
+def _tests(
+    root: tree.Write | tree.CreateTableAs, schema: Schema | None
+) -> Iterator[tuple[tree.Expression, _Test]]:
+    """Yield the arguments that need a test, each with its test."""
+    exempt = set(_exempt_calls(root, schema)) if isinstance(root, tree.Write) else set()
+    for call in root.walk(tree.Call):
+        if call not in exempt:
+            for time in filter(is_computed, times_of(call)):
+                yield time, _STORED_TIME if time.has(tree.Reference) else _OTHER_TIME
+            for modifier in filter(is_computed, modifiers_of(call)):
+                yield modifier, _MODIFIER
+
+
+def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.Call]:
+    """Yield the calls whose result is not stored, and those by which SQLite finds an index.
+
+    A test would hide the index. SQLite itself keeps 'now' out of it.
+    """
+    parts: list[tree.Node | None] = [write.returning]
+    for upsert in write.upserts if isinstance(write, tree.Insert) else ():
+        parts += (*upsert.index, upsert.index_where)
+    for part in filter(None, parts):
+        yield from part.walk(tree.Call)
+    table = schema.table(write.target.name.folded) if schema else None
+    if table and not isinstance(write, tree.Insert) and write.where:
+        indexes = filter(None, (index.definition for index in table.indexes))
+        indexed = [_outline(call) for index in indexes for call in index.walk(tree.Call)]
+        yield from (call for call in write.where.walk(tree.Call) if _outline(call) in indexed)
+
+
+def _outline(call: tree.Call) -> list[object]:
+    """Return what two spellings of the same call have in common."""
+    parts: list[object] = []
+    for node in call.walk(tree.Expression):
+        match node:
+            case (
+                tree.Call(word)
+                | tree.Binary(operator=word)
+                | tree.Reference(name=tree.Name(folded=word))
+            ):
+                parts.append((type(node), word))
+            case tree.Literal(value):
+                parts.append(value)
+            case _ if not isinstance(node, tree.Parentheses):
+                parts.append(type(node))
+    return parts
+
+
+def _copy(statement: Statement, node: tree.Node, edits: Sequence[Edit]) -> str:
+    """Return the text of a node with the edits inside it, and a number after each `?`."""
+    numbers = [
+        Edit(each.start, each.stop, f"?{each.number}")
+        for each in statement.placeholders.all
+        if each.text == "?"
+    ]
+    inside = [
+        Edit(start - node.start, stop - node.start, text)
+        for start, stop, text in (*edits, *numbers)
+        if node.start <= start < node.stop
+    ]
+    return splice(statement.text_of(node), inside)

@@ -1,0 +1,116 @@
+"""One constant can replace `random()` only if the statement evaluates the call at most once.
+
+For an UPDATE or a SELECT with FROM that depends on the data. So the statement itself counts its rows, and fails
+before it writes one if there are several. No other client can add a row in between.
+
+    UPDATE t SET a = random() WHERE id = ?
+    UPDATE t SET a = random() WHERE (id = ?)
+        AND CASE WHEN (SELECT count(*) FROM t WHERE id = ?1) > 1 THEN <fail> ELSE 1 END
+
+No row passes WHERE without that test, so the outcome does not depend on the query plan of a node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pyrqlite._plan.determinism.calls import calls_in
+from pyrqlite._protocol.errors import refuse_with
+from pyrqlite._sql import tree
+from pyrqlite._sql.splice import Edit, splice
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite.errors import NotSupportedError
+
+MANY_ROWS = (
+    "for more than one row, a random function or random DEFAULT would give another value on every node: "
+    "make the values in the program and bind them"
+)
+
+_Loop = tree.Update | tree.Select  # evaluates its expressions for each row that it finds
+
+
+def guard_random_values(statement: Statement) -> Statement:
+    """Return a write that evaluates each random call at most once, or fails; the same one if it needs no test.
+
+    Raises NotSupportedError for a call whose rows cannot be counted, such as one in WHERE.
+    """
+    randoms = calls_in(statement).randoms
+    if not randoms or statement.kind is StatementKind.READ:
+        return statement
+    loops = {call: loop for part, loop in _parts(statement.tree) for call in _single_calls(part)}
+    if any(call not in loops for call in randoms):
+        raise NotSupportedError(MANY_ROWS)
+    counted = {loops[call] for call in randoms}
+    edits = [edit for loop in counted if loop for edit in _allow_one_row(statement, loop)]
+    return parse_once(splice(statement.text, edits)) if edits else statement
+
+
+def has_one_row(insert: tree.Insert) -> bool:
+    """Return whether the text of an INSERT shows that it has at most one row."""
+    match insert.source:
+        case tree.DefaultValues() | tree.Query(cores=[tree.Values([_]) | tree.Select(from_=None)]):
+            return True
+    return False
+
+
+def _parts(root: tree.Node) -> Iterator[tuple[tree.Node, _Loop | None]]:
+    """Yield the parts of a write that are evaluated once for each row of a loop; with None, only once."""
+    match root:
+        case tree.Update() if not _is_target_hidden(root):
+            yield from ((part, root) for part in (*root.assignments, root.returning) if part)
+        case (
+            tree.Insert(source=tree.Query(cores=cores))
+            | tree.CreateTableAs(query=tree.Query(cores=cores))
+        ):
+            for core in cores:
+                if isinstance(core, tree.Values) or core.from_ is None:
+                    yield core, None
+                elif not _filters_by_alias(core):
+                    yield from ((column, core) for column in core.columns)
+    if isinstance(root, tree.Insert) and has_one_row(root):
+        yield from ((part, None) for part in (*root.upserts, root.returning) if part)
+
+
+def _is_target_hidden(update: tree.Update) -> bool:
+    """Return whether the name of the table would mean a common table in the query that counts."""
+    common = update.with_.tables if update.with_ else ()
+    return any(table.name.folded == update.target.name.folded for table in common)
+
+
+def _filters_by_alias(select: tree.Select) -> bool:
+    """Return whether WHERE or ON may use a computed result by its alias. The count would then depend on it."""
+    aliases = {
+        column.alias.folded
+        for column in select.columns
+        if isinstance(column, tree.ResultColumn) and column.alias and column.has(tree.Call)
+    }
+    return any(
+        reference.table is None and reference.name.folded in aliases
+        for clause in (select.from_, select.where)
+        if clause
+        for reference in clause.walk(tree.Reference)
+    )
+
+
+def _single_calls(part: tree.Node) -> set[tree.Call]:
+    """Return the calls in a part, without those in subqueries that read rows."""
+    readers = (query for query in part.walk(tree.Query) if query.has(tree.From) or query.with_)
+    return set(part.walk(tree.Call)).difference(*(query.walk(tree.Call) for query in readers))
+
+
+def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:
+    """Add the test to WHERE. It follows all that it repeats, so that placeholders keep their numbers."""
+    tables, end = [], 0
+    if isinstance(loop, tree.Update):
+        tables, end = [statement.text_of(loop.target)], loop.assignments[-1].stop
+    if loop.from_:
+        end = loop.from_.stop
+        sources = statement.numbered(loop.from_.sources[0].start, end)
+        tables.append(f"({sources})" if tables and len(loop.from_.sources) > 1 else sources)
+    count, where = f"SELECT count(*) FROM {', '.join(tables)}", loop.where
+    if where:
+        count += f" WHERE {statement.numbered(where.start, where.stop)}"
+    test = f"CASE WHEN ({count}) > 1 THEN {refuse_with(MANY_ROWS)} ELSE 1 END"
+    if where:
+        return [Edit(where.start, where.start, "("), Edit(where.stop, where.stop, f") AND {test}")]
+    return [Edit(end, end, f" WHERE {test}")]
