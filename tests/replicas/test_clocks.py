@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
 import pytest
 
 import pyrqlite
@@ -41,6 +44,30 @@ class TestOwnWrites:
         fate = run(clocked, body)
         assert len(fate.acknowledged) == 5
         assert fate.kept
+        assert differing_tables(clocked) == set()
+
+    def test_no_two_rows_share_a_random_value(self, clocked: RqlitedCluster) -> None:
+        update = "UPDATE clocked SET random = hex(randomblob(8)), exact = julianday('n' || ?) WHERE v = ?"
+
+        def client(number: int) -> None:
+            with connected(clocked, autocommit=number % 2 == 0) as connection:
+                for step in range(5):
+                    # Two clients add a row with each `v`, and the last one is this client's own.
+                    v = step * 10 + (number if step == 4 else number // 2)
+                    with suppress(pyrqlite.NotSupportedError, pyrqlite.SerializationError):
+                        connection.execute("INSERT INTO clocked(v) VALUES (?)", (v,))
+                        connection.execute(update, ("ow", v))
+                        connection.commit()
+                    connection.rollback()
+
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(client, range(8)))
+        with connected(clocked, autocommit=True) as connection:
+            drawn = connection.execute(
+                "SELECT random FROM clocked WHERE length(random) = 16"
+            ).fetchall()
+        assert len(set(drawn)) == len(drawn) >= 4
+        settle(clocked)
         assert differing_tables(clocked) == set()
 
     def test_not_frozen_the_nodes_differ(self, clocked: RqlitedCluster) -> None:
