@@ -9,6 +9,7 @@ from pyrqlite._engine.send_write import lacks_version_table, retry_missing_table
 from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.returning import PREAMBLE
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._transport.io import Flow
@@ -38,7 +39,9 @@ def _dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     abort = item("SELECT json_extract('{}', ?)", [_ABORT])
     lead = [TAKE_LOCK, CLOCK, _KEEP_IN_MEMORY]
     count = len(lead) + len(items) + 1
-    answer = yield from send_repeatable(session, [*lead, *items, abort], REQUEST)
+    is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
+    sent = [*lead, *(map(_keep_from_rewriter, items) if is_parsed else items), abort]
+    answer = yield from send_repeatable(session, sent, REQUEST._replace(is_parsed=is_parsed))
     results = answer.results
     failed = results[-1].error if results else None
     is_complete = len(results) == count
@@ -53,3 +56,19 @@ def _dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
     for result in filter(lacks_version_table, own):  # a write with RETURNING needs it
         result.check()
     return DryRun(session.database.clock.read(results[1]), own)
+
+
+def _keep_from_rewriter(statement: Item) -> Item:
+    """Return a statement in a form that rqlite runs as it is, although a RETURNING needs its parser.
+
+    Before 10.2.7, `norwrandom` turns the rewriter of this endpoint on, so a dry run could differ from its commit.
+    The rewriter gives up at an empty statement, which SQLite skips. It never changes a PRAGMA.
+    """
+    text = _text(statement)
+    if text.startswith(PREAMBLE) or text[:6].upper() == "PRAGMA":
+        return statement
+    return f";{text}" if isinstance(statement, str) else [f";{text}", *statement[1:]]
+
+
+def _text(statement: Item) -> str:
+    return statement if isinstance(statement, str) else statement[0]

@@ -163,8 +163,7 @@ def _true_conditions(query: tree.Query) -> Iterator[Edit]:
     for core in query.cores:
         match core:
             case tree.Select(where=tree.Expression() as where):
-                yield Edit(where.start, where.start, "1 AND (")
-                yield Edit(where.stop, where.stop, ")")
+                yield Edit(where.stop, where.stop, " AND 1")
             case tree.Select(from_=tree.From() as sources):
                 yield Edit(sources.stop, sources.stop, " WHERE 1")
 

@@ -163,7 +163,8 @@ def _cells(statement: Statement, clause: tree.Returning, table: Table | None) ->
 
 def _cell(statement: Statement, entry: tree.ResultColumn, table: Table | None) -> _Cell:
     # Its packing evaluates it twice, with the same value: clocks and random numbers are frozen.
-    sql = f"({statement.numbered(entry.value.start, entry.value.stop)})"
+    # CASE serves as parentheses, in which a column named `with` would begin a query.
+    sql = f"CASE WHEN 1 THEN {statement.numbered(entry.value.start, entry.value.stop)} END"
     value = tree.unwrap(entry.value)
     if isinstance(value, tree.Reference) and value.schema is None:
         name = value.name.text

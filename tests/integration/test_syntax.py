@@ -67,7 +67,7 @@ SHAPES = [
     "SELECT * FROM t WHERE K = 'z'",
     "SAVEPOINT K",
     "DELETE FROM t WHERE K = 'q'",
-    "UPDATE t SET K = 'w' WHERE id = 1",
+    "UPDATE t SET K = K || 'w' WHERE K = 'z' AND id = 1",
     "SELECT K FROM t ORDER BY K",
     "RELEASE K",
     "DELETE FROM t RETURNING K || '' AS K",
