@@ -106,7 +106,7 @@ def test_tables_that_others_have_made_need_one_statement_too() -> None:
     [
         ("SELECT id, a, b FROM t WHERE id = ?", True),
         ('SELECT "t"."b" AS x, t.A y FROM main."t" WHERE "t"."id" = ? LIMIT 21', True),
-        ("SELECT a FROM t WHERE id = ? OR id > 1", True),
+        ("SELECT a FROM t WHERE id = ? OR id > 1", False),
         ("SELECT b AS x FROM t WHERE id = ? AND x IS NOT 5", False),
         ("SELECT DISTINCT 1 = id, a FROM t WHERE id = ?", False),
         ("SELECT DISTINCT a FROM t WHERE id = ? OR 1", False),
