@@ -34,12 +34,24 @@ def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[V
 
 def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
     """Adapt each row before the next one is made: a generator may reuse its dict, or a buffer in it."""
-    if type(rows) is list:  # it is complete, and one look at all rows is much faster
-        arranged: Sequence[Any] = statement.placeholders.arrange_all(rows)
+    placeholders = statement.placeholders
+    if type(rows) is list:  # it is complete, and one look at all rows is faster
+        arranged: Sequence[Any] = placeholders.arrange_all(rows)
         if AS_THEY_ARE.issuperset(map(type, chain.from_iterable(arranged))):
             return list(map(tuple, arranged))
         return list(map(_adapt, arranged))
-    return list(map(_adapt, map(statement.placeholders.arrange, rows)))
+    width = None if placeholders.has_names else placeholders.count
+    adapted: list[Sequence[Any]] = []
+    for row in rows:
+        if type(row) is tuple and len(row) == width:
+            for value in row:
+                if type(value) not in AS_THEY_ARE:
+                    break
+            else:  # nothing in it can change, and a copy would double the time of the driver
+                adapted.append(row)
+                continue
+        adapted.append(_adapt(placeholders.arrange(row)))
+    return adapted
 
 
 def _adapt(values: Sequence[Any]) -> Sequence[Value]:
