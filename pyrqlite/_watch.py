@@ -60,7 +60,7 @@ class WatchedQuery:
             raise ProgrammingError("only a query can be watched: a SELECT or VALUES")
         schema = yield from current_schema(self.session)
         values = [checked(value, adapt) for value in statement.placeholders.arrange(parameters)]
-        access = access_of(statement, values, schema)
+        access = access_of(statement, [values], schema)
         self.names = (access.read_set if access.keys is None else access.wide) | {EVERYTHING}
         # First of all, so that no change is missed.
         self._poller.add(self)

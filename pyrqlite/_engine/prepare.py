@@ -14,7 +14,7 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Session
 from pyrqlite._plan.determinism.calls import Calls
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
-from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, freeze_rows
+from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema, cached_by_schema
@@ -102,11 +102,7 @@ def prepare(
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
         is_read = statement.kind is StatementKind.READ and not constant
         if completed is not statement or calls.uses_state or (calls.all and not is_read):
-            if len(rows) == 1:
-                text, values = freeze(completed, rows[0], context(session, schema), statement)
-                rows = [values]
-            else:
-                text, rows = freeze_rows(completed, rows, context(session, schema), statement)
+            text, rows = freeze(completed, rows, context(session, schema), statement)
             frozen = parse_once(text)
     sent, bound = frozen, bind_stored(rows[0])
     if bound.templates:

@@ -19,7 +19,7 @@ from pyrqlite._plan.access import (
     DEFINITION,
     UNKNOWN,
     Access,
-    access_of_many,
+    access_of,
 )
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.regions import SCHEMA
@@ -64,7 +64,7 @@ def _attempt(
     schema = yield from current_schema(session)
     keyed = yield from avoid_reserved_keys(session, statement, rows, schema)
     prepared = yield from prepare(session, keyed.statement, keyed.rows, options, schema)
-    access = access_of_many(prepared.completed, prepared.given, schema)
+    access = access_of(prepared.completed, prepared.given, schema)
     batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
     endpoint = EXECUTE_RETURNING if batch.returns_rows else EXECUTE
     try:

@@ -99,21 +99,15 @@ class AccessPlan(NamedTuple):
     narrow: _Narrow | None = None
 
 
-def access_of(statement: Statement, values: Sequence[Value], schema: Schema | None) -> Access:
-    """Return the access of a statement with these values, as the application gave them."""
-    wide, narrow = plan_access(statement, schema)
-    return wide if narrow is None else narrow(values) or wide
-
-
-def access_of_many(
+def access_of(
     statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
 ) -> Access:
-    """Return the access of a statement that runs for each of these rows."""
-    if len(rows) == 1:
-        return access_of(statement, rows[0], schema)
+    """Return the access of a statement that runs once for each row of values, as the application gave them."""
     wide, narrow = plan_access(statement, schema)
     if narrow is None:
         return wide
+    if len(rows) == 1:
+        return narrow(rows[0]) or wide
     if len(rows) > MOST_KEYS:
         if statement.verb != "INSERT":
             return wide

@@ -122,7 +122,11 @@ def _as_select(statement: Statement, cells: Sequence[str]) -> str:
 
 def _to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, list[str]]:
     """Return the rows as JSON, and for each column the SQL that reads it."""
-    columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
+    values: list[Any] = []
+    for row in rows:  # zip(*rows) takes longer: it makes an iterator for each row
+        values += row
+    width = len(rows[0])
+    columns = [values[index::width] for index in range(width)]
     cells = []
     has_blobs = False
     for index, column in enumerate(columns):
@@ -171,8 +175,8 @@ def _to_hex(column: Sequence[Any], types: set[type], index: int) -> tuple[list[A
     )
 
 
-def _counts_up(numbers: Sequence[int]) -> bool:
-    return len(numbers) > 1 and numbers == (*range(numbers[0], numbers[0] + len(numbers)),)
+def _counts_up(numbers: list[int]) -> bool:
+    return len(numbers) > 1 and numbers == [*range(numbers[0], numbers[0] + len(numbers))]
 
 
 def _counting_up(first: str) -> str:

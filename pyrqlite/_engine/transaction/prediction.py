@@ -29,7 +29,7 @@ from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite.types import AS_THEY_ARE, Value, adapt
+from pyrqlite.types import Value
 
 # A row of a unique index: the table, the index, and the values, folded so that they are equal in any collation.
 UniqueRow = tuple[str, str, tuple[Value, ...]]
@@ -220,8 +220,8 @@ def predict_many(
     """Predict the effect of an INSERT of these rows, whose keys are reserved; None if it may fail."""
     # For each column a value that could make the write fail: any but NULL.
     values: Sequence[Any] = [
-        next((value for value in column if value is not None), None)
-        for column in zip(*rows, strict=True)
+        next((row[index] for row in rows if row[index] is not None), None)
+        for index in range(len(rows[0]))
     ]
     found = predict(statement, values, schema, own, is_reserved=True, is_changed=False)
     target = _target(statement, schema)
@@ -231,13 +231,9 @@ def predict_many(
         cell = cells.get(fold(column.name))
         if column.not_null and cell is not None and cell.number is not None:
             place = cell.number - 1
-            if any(_is_null(row[place]) for row in rows):
+            if any(row[place] is None for row in rows):
                 return None
     return Effect(target.name, keys)
-
-
-def _is_null(value: object) -> bool:
-    return value is None or (type(value) not in AS_THEY_ARE and adapt(value) is None)
 
 
 def effect_of(

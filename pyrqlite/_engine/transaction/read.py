@@ -17,7 +17,7 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, ObservedRows
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of_many
+from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of
 from pyrqlite._plan.columns import HEX, with_long_reals
 from pyrqlite._plan.determinism.calls import calls_in
 from pyrqlite._plan.packed_read import columns_query, unpack_columns
@@ -44,7 +44,7 @@ class _Read:
         self._session, self._transaction, self._prepared = session, transaction, prepared
         self._history = transaction.history
         self._query = Query(prepared.original, prepared.statement, prepared.values)
-        self._find_access = partial(access_of_many, prepared.completed, prepared.given)
+        self._find_access = partial(access_of, prepared.completed, prepared.given)
         self._access = self._find_access(prepared.schema)
         # The query for the keys of the rows that it meets, if its condition does not name them.
         self._key_items = [] if self._access.keys is None else [self._access.keys]

@@ -19,7 +19,7 @@ from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._plan.access import access_of_many
+from pyrqlite._plan.access import access_of
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.returning import makes_key, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import unkeyed_insert
@@ -84,7 +84,7 @@ def _attempt(
         outcome = _run_in_copy(session, transaction, prepared)
         if outcome is not None:
             return outcome
-    find_access = partial(access_of_many, prepared.completed, prepared.given)
+    find_access = partial(access_of, prepared.completed, prepared.given)
     write = Write(
         original,
         (),

@@ -8,7 +8,7 @@ statement.
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -69,76 +69,68 @@ class Context:
 
 
 class Frozen(NamedTuple):
-    """A statement that means the same everywhere, and its values."""
+    """A statement that means the same everywhere, and its values for each run."""
 
     text: str
-    values: Sequence[Value]
-
-
-class FrozenRows(NamedTuple):
-    """One text for many rows of values."""
-
-    text: str
-    rows: list[Sequence[Value]]
+    rows: Sequence[Sequence[Value]]
 
 
 def freeze(
     statement: Statement,
-    values: Sequence[Value],
+    rows: Sequence[Sequence[Value]],
     context: Context,
     original: Statement | None = None,
 ) -> Frozen:
-    """Return a statement and its values, in the order of their numbers, with constants in place of calls.
+    """Return a statement and its rows of values, with constants in place of calls. All rows share one time.
 
     `statement` has been through `plan_constants`, and `original` is what the user wrote: only a DEFAULT may use the
     time zone of a node. Raises NotSupportedError for what cannot be made constant.
     """
     calls = calls_in(statement)
     if not calls.all:
-        return Frozen(statement.text, values)
+        return Frozen(statement.text, rows)
     edits = _known_constants(statement, context)
+    frozen = [list(values) for values in rows]
     if statement.kind is not StatementKind.READ:
-        _refuse_zones(original or statement, values)
-        edits += (_replace(call, _literal(_draw(call, context), calls)) for call in calls.randoms)
-    frozen = list(values)
-    for call, time, meaning in _bound_clocks(calls, values):
-        if time.number in calls.only_times:
-            frozen[time.number - 1] = context.time
-        else:  # the placeholder stays, so that the others keep their numbers
-            edits.append(_replace(time, f"coalesce('{context.time}', {statement.text_of(time)})"))
-        edits += _show_milliseconds(call, meaning)
+        for values in rows:
+            _refuse_zones(original or statement, values)
+        edits += _freeze_randoms(statement, calls, frozen, context)
+    edits += _freeze_bound_clocks(statement, calls, frozen, context)
     return Frozen(splice(statement.text, edits + keep_names(calls.unnamed, edits)), frozen)
 
 
-def freeze_rows(
-    statement: Statement,
-    rows: Iterable[Sequence[Value]],
-    context: Context,
-    original: Statement | None = None,
-) -> FrozenRows:
-    """Return a write for many rows of values, with constants in place of calls.
+def _freeze_randoms(
+    statement: Statement, calls: Calls, rows: list[list[Value]], context: Context
+) -> list[Edit]:
+    """Draw the random values. Several rows share the text, so each gets its own appended to its values."""
+    if len(rows) == 1:
+        return [_replace(call, _literal(_draw(call, context), calls)) for call in calls.randoms]
+    for call in calls.randoms:
+        for values in rows:
+            values.append(_draw(call, context))
+    return _add_placeholders(statement, calls.randoms)
 
-    All rows share one time. Each gets random values of its own, as further values after those that it has.
-    `original` and errors are as for `freeze`.
-    """
-    calls = calls_in(statement)
 
-    def freeze_row(values: Sequence[Value]) -> Sequence[Value]:
-        _refuse_zones(original or statement, values)
-        frozen = [*values, *(_draw(call, context) for call in calls.randoms)]
-        for call, time, meaning in _bound_clocks(calls, values):
-            # The text is the same for all rows: only the value can change.
-            if time.number not in calls.only_times or _show_milliseconds(call, meaning):
+def _freeze_bound_clocks(
+    statement: Statement, calls: Calls, rows: list[list[Value]], context: Context
+) -> list[Edit]:
+    """Replace values such as 'now' in the rows, and return the edits for those where that is not enough."""
+    edits: list[Edit] = []
+    for values in rows:
+        for call, time, meaning in _bound_clocks(calls, tuple(values)):
+            if time.number in calls.only_times:
+                values[time.number - 1] = context.time
+            else:  # the placeholder stays, so that the others keep their numbers
+                edits.append(
+                    _replace(time, f"coalesce('{context.time}', {statement.text_of(time)})")
+                )
+            edits += _show_milliseconds(call, meaning)
+            if edits and len(rows) > 1:  # they would change the other rows too
                 raise NotSupportedError(
                     f"a value of {statement.text_of(time)} would be read as the current time of every "
                     "node: bind the time itself"
                 )
-            frozen[time.number - 1] = context.time
-        return frozen
-
-    edits = _known_constants(statement, context) + _add_placeholders(statement, calls.randoms)
-    text = splice(statement.text, edits + keep_names(calls.unnamed, edits))
-    return FrozenRows(text, [*map(freeze_row, rows)])
+    return edits
 
 
 def _known_constants(statement: Statement, context: Context) -> list[Edit]:
@@ -203,7 +195,7 @@ def _draw(call: tree.Call, context: Context) -> int | bytes:
 
 
 def _add_placeholders(statement: Statement, calls: Sequence[tree.Call]) -> list[Edit]:
-    """Replace calls with placeholders for further values. Names become numbers, because frozen rows have none."""
+    """Replace calls with placeholders for further values. The given ones keep their numbers."""
     given = statement.placeholders
     first_call = calls[0].start if calls else len(statement.text)
     if all(each.text == "?" and each.start < first_call for each in given.all):

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan.determinism.defaults import complete
-from pyrqlite._plan.determinism.freeze import Context, Frozen, freeze, freeze_rows
+from pyrqlite._plan.determinism.freeze import Context, Frozen, freeze
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import NotSupportedError
@@ -56,7 +56,7 @@ TABLES = ("stamped", "lenient", "zoned", "steady", "filled")
 def prepared(sql: str, *values: Value, now: datetime = NOON) -> Frozen:
     statement = parse(sql)
     random_bytes = random.Random(3).randbytes
-    return freeze(complete(statement, SCHEMA), values, Context(now, random_bytes), statement)
+    return freeze(complete(statement, SCHEMA), [values], Context(now, random_bytes), statement)
 
 
 def outcome(milliseconds: int, sql: str, values: Sequence[Value]) -> object:
@@ -131,7 +131,7 @@ def test_writes_store_what_they_store_at_that_instant(
     values = [value] * statement.placeholders.count
     result = prepared(sql, *values, now=time_at(milliseconds))
     wanted = outcome(milliseconds, sql, values)
-    assert outcome(milliseconds + 90_061_001, result.text, result.values) == wanted, result
+    assert outcome(milliseconds + 90_061_001, result.text, result.rows[0]) == wanted, result
 
 
 @pytest.mark.parametrize(
@@ -208,11 +208,11 @@ def test_defaults_for_a_null_that_cannot_be_written_out_are_refused(sql: str) ->
 
 def test_many_rows_get_the_instant_as_a_constant_and_random_values_as_parameters() -> None:
     completed = complete(parse("INSERT INTO stamped(name) VALUES (?)"), SCHEMA)
-    rows = freeze_rows(completed, [["a"], ["b"]], Context(NOON, random.Random(1).randbytes))
+    rows = freeze(completed, [["a"], ["b"]], Context(NOON, random.Random(1).randbytes))
     assert rows.rows == [["a"], ["b"]]
     assert "'2026-11-23 12:00:00'" in rows.text
     completed = complete(parse("INSERT INTO chance(id) VALUES (:id)"), SCHEMA)
-    rows = freeze_rows(completed, [[1], [2]], Context(NOON, random.Random(1).randbytes))
+    rows = freeze(completed, [[1], [2]], Context(NOON, random.Random(1).randbytes))
     assert rows.text == ('INSERT INTO chance(id, "token", "n") VALUES (?1, lower(hex(?2)), ?3)')
     connection = database()
     connection.executemany(rows.text, rows.rows)

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from pyrqlite._plan.determinism.calls import calls_in
 from pyrqlite._plan.determinism.constants import plan_constants
-from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, Frozen, freeze, freeze_rows
+from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, Frozen, freeze
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.functions import Meaning, meaning_of
 from pyrqlite._sql.statement import parse
@@ -49,13 +49,13 @@ def context(now: datetime = NOON, seed: int = 1) -> Context:
 
 
 def frozen(sql: str, *values: Value) -> Frozen:
-    return freeze(plan_constants(parse(sql), None).statement, values, context())
+    return freeze(plan_constants(parse(sql), None).statement, [values], context())
 
 
 def run_frozen(sql: str, *values: Value) -> None:
     result = frozen(sql, *values)
     try:
-        database().execute(result.text, tuple(result.values))
+        database().execute(result.text, tuple(result.rows[0]))
     except apsw.SQLError as error:
         raise statement_error(str(error)) from error
 
@@ -286,18 +286,18 @@ INSTANTS = st.one_of(
 @examples(200)
 def test_queries_give_what_they_give_at_that_instant(query: Piece, milliseconds: int) -> None:
     statement = parse(query.sql)
-    result = freeze(statement, query.values, context(time_at(milliseconds)))
+    result = freeze(statement, [query.values], context(time_at(milliseconds)))
     wanted = ask(DATABASE, milliseconds, statement.text, query.values)
     for other in (milliseconds + 86_400_000_000, 0):
-        assert ask(DATABASE, other, result.text, result.values) == wanted, result
+        assert ask(DATABASE, other, result.text, result.rows[0]) == wanted, result
 
 
 @given(queries(), INSTANTS)
 @examples(100)
 def test_freezing_again_changes_nothing(query: Piece, milliseconds: int) -> None:
-    once = freeze(parse(query.sql), query.values, context(time_at(milliseconds)))
-    again = freeze(parse(once.text), once.values, context(NOON, seed=2))
-    assert (again.text, list(again.values)) == (once.text, list(once.values))
+    once = freeze(parse(query.sql), [query.values], context(time_at(milliseconds)))
+    again = freeze(parse(once.text), [once.rows[0]], context(NOON, seed=2))
+    assert (again.text, list(again.rows[0])) == (once.text, list(once.rows[0]))
 
 
 def _kept(sql: str) -> list[str]:
@@ -317,7 +317,7 @@ def _kept(sql: str) -> list[str]:
 @examples(100)
 def test_all_other_tokens_stay_in_their_order(query: Piece) -> None:
     statement = parse(query.sql)
-    after = iter(_kept(freeze(statement, query.values, context()).text))
+    after = iter(_kept(freeze(statement, [query.values], context()).text))
     assert all(text in after for text in _kept(statement.text))
 
 
@@ -372,9 +372,9 @@ def _after(
 @given(writes(), INSTANTS)
 @examples(130)
 def test_writes_do_what_they_do_at_that_instant(write: Piece, milliseconds: int) -> None:
-    result = freeze(parse(write.sql), write.values, context(time_at(milliseconds)))
+    result = freeze(parse(write.sql), [write.values], context(time_at(milliseconds)))
     wanted = _after(milliseconds, write.sql, write.values)
-    assert _after(milliseconds + 86_400_000_000, result.text, result.values) == wanted, result
+    assert _after(milliseconds + 86_400_000_000, result.text, result.rows[0]) == wanted, result
 
 
 SAME = [
@@ -403,9 +403,9 @@ SAME = [
 def test_what_reads_no_clock_stays_as_it_is(sql: str) -> None:
     values: list[Value] = ["now"]
     assert not calls_in(parse(sql)).all
-    result = freeze(parse(sql), values, context())
+    result = freeze(parse(sql), [values], context())
     assert result.text == parse(sql).text
-    assert list(result.values) == values
+    assert list(result.rows[0]) == values
 
 
 T = "2026-11-23 12:00:00.123Z"
@@ -448,10 +448,10 @@ T = "2026-11-23 12:00:00.123Z"
 def test_texts_and_values(
     sql: str, values: list[Value], text: str | None, bound: list[Value]
 ) -> None:
-    result = freeze(parse(sql), values, context())
+    result = freeze(parse(sql), [values], context())
     if text is not None:
         assert result.text == text
-    assert list(result.values) == bound
+    assert list(result.rows[0]) == bound
     apsw.ext.query_info(DATABASE, "SELECT 1")
     assert all(token.kind is not TokenKind.ILLEGAL for token in significant(result.text))
 
@@ -486,7 +486,7 @@ def test_random_blobs_have_their_size(argument: str, size: int) -> None:
 
 def test_random_numbers_are_never_the_smallest_integer() -> None:
     smallest = Context(NOON, lambda size: b"\x80" + bytes(size - 1))
-    result = freeze(parse("INSERT INTO t VALUES (abs(random()))"), (), smallest)
+    result = freeze(parse("INSERT INTO t VALUES (abs(random()))"), [()], smallest)
     assert result.text == "INSERT INTO t VALUES (abs(0))"
 
 
@@ -602,7 +602,8 @@ def test_what_cannot_be_made_constant_is_refused(
 def test_a_computed_time_never_reads_the_clock_of_a_node(sql: str, values: list[Value]) -> None:
     wanted = _after(1_795_435_200_123, sql, values)
     assert isinstance(wanted[0], Answer)
-    assert _after(0, *frozen(sql, *values)) == wanted
+    result = frozen(sql, *values)
+    assert _after(0, result.text, result.rows[0]) == wanted
 
 
 def test_a_write_that_does_not_parse_is_refused_if_it_may_read_a_clock() -> None:
@@ -618,14 +619,14 @@ def test_a_time_in_double_quotes_must_not_be_a_column_too() -> None:
     connection = database()
     connection.execute('CREATE TABLE n("now", x)')
     known = Context(NOON, random.Random().randbytes, schema=schema_of(connection))
-    assert freeze(parse('SELECT datetime("now") AS now FROM t'), (), known).text.count(T) == 1
+    assert freeze(parse('SELECT datetime("now") AS now FROM t'), [()], known).text.count(T) == 1
     for sql in (
         'SELECT datetime("now") FROM n',
         'WITH w AS (SELECT 1 AS x, 2 "now") SELECT datetime("now") FROM w',
         'DELETE FROM t WHERE datetime("now") > now',
     ):
         with pytest.raises(ProgrammingError, match="single quotes"):
-            freeze(parse(sql), (), known)
+            freeze(parse(sql), [()], known)
 
 
 # The connection's state.
@@ -644,7 +645,7 @@ def test_the_state_of_the_connection_is_what_the_driver_knows() -> None:
 def test_what_the_driver_does_not_know_is_refused() -> None:
     unknown = Context(NOON, random.Random().randbytes, ConnectionValues(None, None, None))
     with pytest.raises(NotSupportedError, match="pipeline"):
-        freeze(parse("SELECT changes()"), (), unknown)
+        freeze(parse("SELECT changes()"), [()], unknown)
 
 
 # Many rows.
@@ -652,7 +653,7 @@ def test_what_the_driver_does_not_know_is_refused() -> None:
 
 def test_rows_share_the_instant_and_have_random_values_of_their_own() -> None:
     sql = "INSERT INTO t VALUES (?, CURRENT_TIMESTAMP), (random(), hex(randomblob(2)) || ?)"
-    rows = freeze_rows(parse(sql), [[1, "a"], [2, "b"]], context())
+    rows = freeze(parse(sql), [[1, "a"], [2, "b"]], context())
     assert rows.text == "INSERT INTO t VALUES (?1, '2026-11-23 12:00:00'), (?3, hex(?4) || ?2)"
     connection = database()
     connection.executemany(rows.text, rows.rows)
@@ -663,13 +664,13 @@ def test_rows_share_the_instant_and_have_random_values_of_their_own() -> None:
 
 
 def test_random_values_behind_the_placeholders_need_no_numbers() -> None:
-    rows = freeze_rows(parse("INSERT INTO t VALUES (?, random())"), [[1], [2]], context())
+    rows = freeze(parse("INSERT INTO t VALUES (?, random())"), [[1], [2]], context())
     assert rows.text == "INSERT INTO t VALUES (?, ?)"
     assert [len(row) for row in rows.rows] == [2, 2]
 
 
 def test_a_value_that_is_now_is_replaced_row_by_row() -> None:
-    rows = freeze_rows(
+    rows = freeze(
         parse("INSERT INTO t VALUES (datetime(?), ?)"),
         [["now", "now"], ["2020-01-01", 1]],
         context(),
@@ -681,10 +682,10 @@ def test_a_value_that_is_now_is_replaced_row_by_row() -> None:
         ("INSERT INTO t VALUES (datetime(a, ?), 1)", ["localtime"]),
     ):
         with pytest.raises(NotSupportedError):
-            freeze_rows(parse(sql), [["2020-01-01"], row], context())
+            freeze(parse(sql), [["2020-01-01"], row], context())
 
 
 def test_rows_of_what_is_constant_already_stay() -> None:
-    rows = freeze_rows(parse("INSERT INTO t VALUES (?, 'now')"), iter([["now"]]), context())
+    rows = freeze(parse("INSERT INTO t VALUES (?, 'now')"), [["now"]], context())
     assert rows.text == "INSERT INTO t VALUES (?, 'now')"
     assert rows.rows == [["now"]]

@@ -291,7 +291,7 @@ def test_each_name_has_its_own_time(file: NodeFile, node: sqlite3.Connection) ->
     asked = query("SELECT note FROM u WHERE t = ?", 1)
     columns = file.columns_of(asked)
     assert columns is not None
-    names = access_of(asked.original, asked.values, schema)
+    names = access_of(asked.original, [asked.values], schema)
     node.execute(f"INSERT INTO {VERSIONS} VALUES ('u:2', 7)")
     found = file.read(asked, columns, KNOWN, names)
     assert found is not None

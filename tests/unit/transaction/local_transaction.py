@@ -47,7 +47,7 @@ class LocalTransaction:
 
     def _observe(self, sql: Sql, names: Access, keys: Sequence[object], shown: Shown) -> None:
         [(time, _)] = self.database.ask(versions.CLOCK)
-        find_access = partial(access_of, parse(sql.text), sql.values)
+        find_access = partial(access_of, parse(sql.text), [sql.values])
         is_error = shown.error is not None
         self.history.observe(
             Observation(
@@ -65,7 +65,7 @@ class LocalTransaction:
 
     def read(self, sql: Sql) -> None:
         """Run a query: after the own writes only if these can have changed what it shows."""
-        names = access_of(parse(sql.text), sql.values, self.database.schema)
+        names = access_of(parse(sql.text), [sql.values], self.database.schema)
 
         def look() -> tuple[Shown, Sequence[Sequence[Value]]]:
             keys = [] if names.keys is None else self.database.ask(names.keys)
@@ -89,8 +89,8 @@ class LocalTransaction:
         original = sql
         statement, values, keys = self._with_keys(parse(sql.text), sql.values)
         sql, schema = Sql(statement.text, values), self.database.schema
-        names = access_of(statement, values, schema)
-        find_access = partial(access_of, statement, values)
+        names = access_of(statement, [values], schema)
+        find_access = partial(access_of, statement, [values])
         write = Write(sql.text, [item(*sql)], find_access, names, True)
         prediction = None
         if write.has_known_tables:

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan import access, regions
-from pyrqlite._plan.access import DEFINITION, MOST_KEYS, UNKNOWN, Access, access_of, access_of_many
+from pyrqlite._plan.access import DEFINITION, MOST_KEYS, UNKNOWN, Access, access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
@@ -60,18 +60,18 @@ AT_X = f"customers.email:{bucket('x')}"
     ],
 )  # fmt: skip
 def test_names(sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]) -> None:
-    found = access_of(parse(sql), values, SHOP)
+    found = access_of(parse(sql), [values], SHOP)
     assert found.read_set == reads
     assert found.write_set == writes
 
 
 def test_without_a_schema_nothing_is_known() -> None:
-    assert access_of(parse("SELECT 1"), (), None) is UNKNOWN
-    assert access_of(parse("DROP TABLE t"), (), None) is DEFINITION
+    assert access_of(parse("SELECT 1"), [()], None) is UNKNOWN
+    assert access_of(parse("DROP TABLE t"), [()], None) is DEFINITION
 
 
 def test_rows_after_a_column_are_read_by_their_keys() -> None:
-    found = access_of(parse("SELECT * FROM orders WHERE customer = ?"), (7,), SHOP)
+    found = access_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
     keys = 'SELECT CAST("orders"."id" AS INTEGER) FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
     assert found.keys == [keys, 7]
     assert found.with_keys([[1], [1026]]) == {
@@ -109,20 +109,20 @@ def test_joins(source: str, reads: str) -> None:
 
 
 def test_errors_depend_on_whole_tables() -> None:
-    assert access_of(parse("DELETE FROM orders WHERE id = 5"), (), SHOP).wide == {"orders*"}
+    assert access_of(parse("DELETE FROM orders WHERE id = 5"), [()], SHOP).wide == {"orders*"}
     assert UNKNOWN.wide == {ANYTHING}
 
 
 def test_many_rows_have_the_names_of_each() -> None:
     statement = parse("INSERT INTO orders VALUES (?, ?, ?)")
-    found = access_of_many(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
+    found = access_of(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
     assert found.read_set == frozenset()
     assert found.write_set == {"orders*", "orders:1", "orders:2", "orders.customer:7"}
-    found = access_of_many(statement, [(None, 7, "a")] * 2, SHOP)
+    found = access_of(statement, [(None, 7, "a")] * 2, SHOP)
     assert found.write_set == {"orders*", "orders!", "orders.customer:7"}
-    found = access_of_many(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
+    found = access_of(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
     assert found.write_set == {"orders*", "orders!"}
-    found = access_of_many(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
+    found = access_of(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
     assert found.read_set == {"orders!", "orders:1", "orders:2"}
 
 
@@ -131,7 +131,7 @@ def test_many_rows_have_the_names_of_each() -> None:
 
 def read_names(database: Database, sql: Sql) -> frozenset[str]:
     """The names of all that a statement reads now."""
-    found = access_of(parse(sql.text), sql.values, database.schema)
+    found = access_of(parse(sql.text), [sql.values], database.schema)
     if found.keys is None:
         return found.read_set
     return found.with_keys(database.ask(found.keys))
@@ -142,7 +142,7 @@ def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
     seen = [(read, read_names(database, read), database.show(read)) for read in reads]
     changes = 0
     for write in writes:
-        found = access_of(parse(write.text), write.values, database.schema)
+        found = access_of(parse(write.text), [write.values], database.schema)
         with database.rolled_back():
             done = database.show(write)
             if done.error is not None:
@@ -280,4 +280,4 @@ def test_nocase_looks_at_nothing_after_a_nul() -> None:
 
 def test_the_rows_of_returning_may_depend_on_other_tables() -> None:
     sql = "INSERT INTO customers(id) VALUES (1) RETURNING (SELECT count(*) FROM orders)"
-    assert access_of(parse(sql), (), SHOP).read_set == {"customers*", "orders*"}
+    assert access_of(parse(sql), [()], SHOP).read_set == {"customers*", "orders*"}

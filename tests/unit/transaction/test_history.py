@@ -32,12 +32,12 @@ def observation(
     def read(results: Any) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in results[-1].check().values]
 
-    names = access_of(parse(sql), (), SCHEMA)
+    names = access_of(parse(sql), [()], SCHEMA)
     return Observation(sql, lambda _: names, names, (), time, rows, [sql], read, after)
 
 
 def write(sql: str, *, is_observed: bool = True) -> Write:
-    names = access_of(parse(sql), (), SCHEMA)
+    names = access_of(parse(sql), [()], SCHEMA)
     return Write(sql, [sql], lambda _: names, names, is_observed)
 
 
@@ -101,7 +101,7 @@ def test_confirming_what_looks_the_same() -> None:
 
 def test_own_writes_change_what_is_read() -> None:
     history = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
-    assert [history.has_changed(access_of(parse(sql), (), SCHEMA).read_set) for sql in (
+    assert [history.has_changed(access_of(parse(sql), [()], SCHEMA).read_set) for sql in (
         "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
     )] == [True, True, False, False]  # fmt: skip
     history.add_write(write("CREATE TABLE v(a)"))
@@ -151,7 +151,7 @@ def test_failures_at_the_commit(is_observed: bool, text: str, kind: type[Excepti
 def write_by_other(database: Database, sql: Sql) -> None:
     """A write of another client, with its note."""
     if database.show(sql).error is None:
-        names = access_of(parse(sql.text), sql.values, database.schema)
+        names = access_of(parse(sql.text), [sql.values], database.schema)
         database.ask(versions.check_and_note(names.write_set, {}, 0, names.inserted))
 
 

@@ -61,7 +61,7 @@ def test_copy_knows_results(foreign_keys: str, writes: list[str]) -> None:
     copy = LocalCopy(schema_of(database))
     for text in [*writes, *(f"DELETE FROM {name}" for name in NAMES)]:
         statement = parse(text)
-        written = access_of(statement, (), copy.schema()).written
+        written = access_of(statement, [()], copy.schema()).written
         found = copy.run(statement, ())
         try:
             count = max(database.execute(text).rowcount, 0)
