@@ -204,8 +204,14 @@ class _TableRegions:
 
     def matching(self, equality: Equality, values: Sequence[Value]) -> frozenset[Region] | None:
         """Return the regions of the rows that meet an equality; None if they may be anywhere."""
-        regions = {self.of_value(equality.column, each.value(values)) for each in equality.operands}
-        return None if self.unspecified in regions else frozenset(regions)
+        column, operands = equality
+        regions = []
+        for operand in operands:
+            number = bucket_in(column, operand.value(values))
+            if number is None:
+                return None
+            regions.append(self.partitions[column.name].region(number))
+        return frozenset(regions)
 
     def entered(self, cells: Cells, values: Sequence[Value]) -> Iterator[Region]:
         """Yield the regions that a row enters with new values. Without them it would be a phantom to a lookup."""

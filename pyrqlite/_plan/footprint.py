@@ -142,6 +142,8 @@ def hides_reads(node: tree.Node) -> bool:
     """Return whether SQL may join by USING or NATURAL, or copy a table: SQLite reports neither as a read."""
     for each in node.walk(tree.Node):
         match each:
+            case tree.Expression() | tree.Name():
+                continue  # most nodes are, and the other patterns take longer
             case tree.Source(join=join, using=using) if using or "NATURAL" in join:
                 return True
             case tree.Insert(query=tree.Query()) | tree.CreateVirtualTable() | tree.Unknown():
