@@ -247,7 +247,7 @@ def test_a_value_may_be_adapted_to_null(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setitem(adapters, Nothing, lambda _: None)
     database = Database("CREATE TABLE a(id INTEGER PRIMARY KEY, x NOT NULL)")
     statement = parse("INSERT INTO a(id, x) VALUES (?, ?)")
-    rows: list[tuple[object, ...]] = adapt_rows(statement, [(1, 1), (2, Nothing())])
+    rows = adapt_rows(statement, [(1, 1), (2, Nothing())])
     assert predict_many(statement, rows, database.schema, OwnRows(), (1, 2)) is None
 
 
