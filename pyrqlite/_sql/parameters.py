@@ -39,29 +39,29 @@ class Placeholders:
 
     def __init__(self, written: Iterable[tuple[int, str]]) -> None:
         numbers: dict[str, int] = {}
-        self.count = 0
+        count = 0
         self.all = []
         named: dict[int, str] = {}
         for start, text in written:
             if text == "?":
-                number = self.count + 1
+                number = count + 1
             elif text[0] == "?":
                 number = int(text[1:])
                 if not 1 <= number <= 32766:
                     raise InvalidStatementError("variable number must be between ?1 and ?32766")
                 named.setdefault(number, text[1:])
             else:
-                number = numbers.setdefault(text, self.count + 1)
+                number = numbers.setdefault(text, count + 1)
                 named.setdefault(number, text[1:])
-            self.count = max(self.count, number)
+            count = max(count, number)
             self.all.append(Placeholder(number, text, start, start + len(text)))
-        self.names = tuple(named.get(number) for number in range(1, self.count + 1))
+        self.count = count
+        self.names = tuple(map(named.get, range(1, count + 1)))
         self.has_names = bool(named)
-        texts = [each.text for each in self.all]
-        self._is_positional = all(text[0] == "?" for text in texts)
+        self._is_positional = not numbers
         # As PEP 249 has them: `:1`, `:2`.
         self._is_numeric = not self._is_positional and all(
-            text.isascii() and text[1:].isdecimal() for text in texts
+            each.text.isascii() and each.text[1:].isdecimal() for each in self.all
         )
 
     @property

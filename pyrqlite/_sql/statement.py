@@ -6,6 +6,7 @@ import enum
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, wraps
+from itertools import pairwise
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from pyrqlite._sql.grammar.statements import parse_tokens
@@ -249,17 +250,21 @@ def parse_once(sql: str) -> Statement:
                 returning = index
                 break
     is_stateless = (
-        kind is StatementKind.READ
-        and not locks
-        and STATE_FUNCTIONS.isdisjoint(token.name.lower() for token in tokens)
+        kind is StatementKind.READ and not locks and STATE_FUNCTIONS.isdisjoint(_called(tokens))
     )
+    parameter = TokenKind.PARAMETER  # looked up once, for a long VALUES
     placeholders = Placeholders(
-        (token.start, token.text) for token in tokens if token.kind is TokenKind.PARAMETER
+        (token.start, token.text) for token in tokens if token.kind is parameter
     )
     return Statement(text, tokens, main, verb, kind, placeholders, returning, locks, is_stateless)
 
 
 _parse_cached = lru_cache(maxsize=1024)(parse_once)
+
+
+def _called(tokens: Sequence[Token]) -> Iterator[str]:
+    """Yield what stands before each opening parenthesis, in lower case: all functions are among it."""
+    return (token.name.lower() for token, following in pairwise(tokens) if following.text == "(")
 
 
 def _statements(sql: str) -> list[list[Token]]:
