@@ -152,4 +152,4 @@ def _values(parameters: Any) -> Any:
 def _has_only_writes(script: str) -> bool:
     """Return whether all statements are writes without a result: a script would drop their rows."""
     kinds = (StatementKind.WRITE, StatementKind.DEFINITION)
-    return all(each.kind in kinds and each.returning is None for each in map(parse, split(script)))
+    return all(each.kind in kinds and not each.has_returning for each in map(parse, split(script)))

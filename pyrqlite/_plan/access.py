@@ -289,7 +289,7 @@ def _narrow_change(
     if equality is None or equality.column is not target.key:
         return None
     # ON CONFLICT REPLACE deletes rows with other keys.
-    if target.table.text.resolves_conflicts or uses_implicit_rowid(write, target.table):
+    if target.table.resolves_conflicts or uses_implicit_rowid(write, target.table):
         return None
     cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else {}
     # A row with a new key would be a phantom to those who have looked for that key.

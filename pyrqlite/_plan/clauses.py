@@ -82,7 +82,7 @@ def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
 
     Return None unless the statement either inserts exactly these rows or fails.
     """
-    if insert.query or insert.resolution or insert.upserts or table.text.resolves_conflicts:
+    if insert.query or insert.resolution or insert.upserts or table.resolves_conflicts:
         return None
     defaults = {fold(column.name): _default(column, table) for column in table.insertable}
     columns = tuple(defaults) if insert.columns is None else insert.columns.folded

@@ -116,7 +116,7 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     # SQLite compares each number with all earlier ones. In a statement of many rows that takes long.
     is_numbered = len(keys) == 1 or len(uses) < len(order)
     placeholder = ("?{}" if is_numbered else "?").format
-    resolves_conflicts = bool(insert.resolution or insert.upserts or table.text.resolves_conflicts)
+    resolves_conflicts = bool(insert.resolution or insert.upserts or table.resolves_conflicts)
     keyed = [slot.fill(placeholder(slot.number)) for slot in others]
     for slot in keys:
         value = placeholder(slot.number)
@@ -158,7 +158,7 @@ def _may_take_other_keys(insert: tree.Insert, table: Table, key: str, schema: Sc
     }
     return not assigned.isdisjoint({fold(key), *ROWID_NAMES}) or (
         fold(table.name) in schema.inserted_by_triggers
-        and any(trigger.text.event == "INSERT" for trigger in table.triggers)
+        and any(trigger.fires_on("INSERT") for trigger in table.triggers)
     )
 
 

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.tokens import Token, TokenKind
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
 from pyrqlite.types import AS_THEY_ARE, Value
 
@@ -63,11 +62,6 @@ class Placeholders:
         self._is_numeric = not self._is_positional and all(
             each.text.isascii() and each.text[1:].isdecimal() for each in self.all
         )
-
-    @property
-    def occurrences(self) -> list[tuple[int, Token]]:
-        """The same as `all`, for the code that still scans tokens."""
-        return [(n, Token(TokenKind.PARAMETER, text, start)) for n, text, start, _ in self.all]
 
     def arrange(self, parameters: Parameters | None) -> Sequence[object]:
         """Return the values in the order of their numbers. Raises ProgrammingError if they do not fit."""

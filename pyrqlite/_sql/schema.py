@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, wraps
 from itertools import pairwise
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.ddl import ForeignKey, TableText, TriggerText, read_table, read_trigger
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.grammar.statements import parse_default, parse_definition
-from pyrqlite._sql.identifiers import fold, is_name
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.tokens import Token, significant
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -104,27 +102,30 @@ class Column:
 
 
 @dataclass(frozen=True)
+class ForeignKey:
+    """A REFERENCES clause. Its names are folded."""
+
+    columns: tuple[str, ...]  # those that refer
+    parent: str
+    is_deferred: bool  # it is only enforced at the end of a transaction
+
+
+@dataclass(frozen=True)
 class Index:
-    """An index: its key columns (None for an expression) with their collations, both in order; `origin`
-    is c (CREATE INDEX), u (UNIQUE) or pk; `sql` is empty for those that no CREATE INDEX has made."""
+    """An index of an ordinary table."""
 
     name: str
     unique: bool
-    origin: str
+    origin: str  # c for CREATE INDEX, u for UNIQUE, pk for PRIMARY KEY
     partial: bool
-    columns: tuple[str | None, ...]
-    collations: tuple[str, ...]
-    sql: str
+    columns: tuple[str | None, ...]  # of its key; None for an expression
+    collations: tuple[str, ...]  # of these columns
+    sql: str  # empty for the index of a constraint
 
     @cached_property
     def definition(self) -> tree.CreateIndex | tree.Unknown | None:
         """The tree of `sql`; None for the index of a constraint."""
         return parse_definition(self.sql, tree.CreateIndex) if self.sql else None
-
-    @cached_property
-    def words(self) -> frozenset[str]:
-        """All words of its text, folded."""
-        return frozenset(fold(token.name) for token in significant(self.sql))
 
     @cached_property
     def can_refuse_values(self) -> bool:
@@ -175,11 +176,6 @@ class Trigger:
         return any(each.resolution == "IGNORE" for each in self.definition.walk(tree.Raise))
 
     @cached_property
-    def text(self) -> TriggerText:
-        """What its text says."""
-        return read_trigger(self.sql)
-
-    @cached_property
     def sources(self) -> Source:
         """What it reads beside data."""
         return sources_of(self.definition)
@@ -196,11 +192,6 @@ class View:
     def definition(self) -> tree.CreateView | tree.Unknown:
         """The tree of `sql`."""
         return parse_definition(self.sql, tree.CreateView)
-
-    @cached_property
-    def tokens(self) -> tuple[Token, ...]:
-        """The tokens of its text."""
-        return tuple(significant(self.sql))
 
     @cached_property
     def sources(self) -> Source:
@@ -237,19 +228,6 @@ class Table:
         """Return the column of this name, in any case."""
         return self._columns.get(fold(name))
 
-    def column_in(self, tokens: Sequence[Token], aliases: Collection[str]) -> Column | None:
-        """Return the column that `name` or `alias.name` means; None for other tokens. `aliases` are folded."""
-        if len(tokens) == 3 and tokens[1].text == "." and fold(tokens[0].name) in aliases:
-            tokens = tokens[2:]
-        if len(tokens) != 1 or not is_name(tokens[0]):
-            return None
-        return self.rowid_column if self.is_rowid(tokens[0].name) else self.column(tokens[0].name)
-
-    @cached_property
-    def text(self) -> TableText:
-        """What its CREATE TABLE says beyond the pragmas."""
-        return read_table(self.sql)
-
     def _of_columns(self, kind: type[N]) -> Iterator[tuple[str, N]]:
         """Yield the constraints of this class on columns, each after the folded name of its column."""
         for column in self.definition.walk(tree.ColumnDefinition):
@@ -266,6 +244,13 @@ class Table:
         """Whether its keys are never used again."""
         keys = self.definition.walk(tree.PrimaryKey)
         return any(key.is_autoincrement for key in keys) or self._may_hide("autoincrement")
+
+    @cached_property
+    def checks(self) -> Sequence[tree.Check | tree.Unknown]:
+        """Its CHECK constraints; the whole definition if the grammar does not know it."""
+        if isinstance(self.definition, tree.Unknown):
+            return [self.definition]
+        return [*self.definition.walk(tree.Check)]
 
     @cached_property
     def resolves_conflicts(self) -> bool:
@@ -353,10 +338,8 @@ class Table:
     @cached_property
     def check_sources(self) -> Source:
         """What its CHECKs read beside the row."""
-        if isinstance(self.definition, tree.Unknown):
-            return sources_of(self.definition)
         found = Source.NONE
-        for check in self.definition.walk(tree.Check):
+        for check in self.checks:
             found |= sources_of(check)
         return found
 

@@ -1,4 +1,7 @@
-"""What a statement is: its kind, its verb, its clauses and its placeholders, read from its tokens."""
+"""What a statement is: its kind, its placeholders and its tree.
+
+All but the tree is read from the tokens, so it is also known if the grammar does not know the statement.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,6 @@ _KINDS = {
     ),
     **dict.fromkeys(("ATTACH", "DETACH"), StatementKind.ATTACHMENT),
 }
-COMPOUND = frozenset({"UNION", "EXCEPT", "INTERSECT"})
 # The results of these functions depend on what a connection has done before.
 STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
 _BEFORE_TRIGGER = ("EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY")
@@ -58,23 +60,16 @@ _CACHED_LENGTH = 16_384
 
 @dataclass(frozen=True, eq=False)  # compared by identity: parse() gives one object for one text
 class Statement:
-    """One SQL statement, without the blanks, comments and semicolons around it.
-
-    `tokens` leave out spaces and comments and count their places from the start of `text`; `main` is the
-    index of the verb among them (after a WITH clause, if there is one). `locks` says that FOR UPDATE, which
-    SQLite does not know, was at the end. A query `is_stateless` if it has neither that nor one of the
-    STATE_FUNCTIONS: any connection of the server can run it as it is.
-    """
+    """One SQL statement, without the blanks, comments and semicolons around it."""
 
     text: str
-    tokens: tuple[Token, ...]
-    main: int
-    verb: str
+    tokens: tuple[Token, ...]  # without blanks and comments; only for this package
+    verb: str  # the first keyword, or the one after a WITH clause
     kind: StatementKind
     placeholders: Placeholders
-    returning: int | None
-    locks: bool = False
-    is_stateless: bool = False
+    without_returning: str  # the text before the RETURNING of a write; else all of it
+    locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
+    is_stateless: bool = False  # a query without that and without STATE_FUNCTIONS
     memo: dict[Any, Any] = field(default_factory=dict, repr=False)
 
     @cached_property
@@ -98,14 +93,7 @@ class Statement:
     @property
     def has_returning(self) -> bool:
         """Whether it is a write with a RETURNING clause."""
-        return self.returning is not None
-
-    @property
-    def without_returning(self) -> str:
-        """The text before RETURNING; all of it if there is none."""
-        if self.returning is None:
-            return self.text
-        return self.text[: self.tokens[self.returning].start]
+        return len(self.without_returning) < len(self.text)
 
     def numbered(self, start: int, stop: int) -> str:
         """Return a part of the text with a number after each `?`, so that it can be repeated."""
@@ -115,24 +103,6 @@ class Statement:
             if start <= each.start < stop and each.text == "?"
         ]
         return splice(self.text[start:stop], numbers)
-
-    def top_level(self, start: int | None = None) -> Iterator[tuple[int, Token]]:
-        """Yield the tokens outside all parentheses, with their indexes, from `start` (default: after the verb)."""
-        return at_depth_zero(self.tokens, self.main + 1 if start is None else start)
-
-    def find(self, *keywords: str, start: int | None = None) -> int | None:
-        """Return the index of the first of these keywords outside parentheses, or None."""
-        for index, token in self.top_level(start):
-            if token.keyword in keywords:
-                return index
-        return None
-
-    @property
-    def is_compound(self) -> bool:
-        """Whether this is a query with UNION, EXCEPT or INTERSECT at its top, or a VALUES."""
-        return self.kind is StatementKind.READ and (
-            self.verb == "VALUES" or self.find(*COMPOUND) is not None
-        )
 
 
 @dataclass(slots=True)
@@ -163,34 +133,6 @@ def cached(
             return value
 
     return wrapper
-
-
-def at_depth_zero(tokens: Sequence[Token], start: int) -> Iterator[tuple[int, Token]]:
-    """Yield the tokens from `start` to the end of its group, without those in inner parentheses."""
-    depth = 0
-    for index in range(start, len(tokens)):
-        token = tokens[index]
-        if token.text == ")":
-            depth -= 1
-            if depth < 0:
-                return
-        if depth == 0:
-            yield index, token
-        if token.text == "(":
-            depth += 1
-
-
-def closing(tokens: Sequence[Token], opening: int) -> int:
-    """Return the index of the parenthesis that closes the one at `opening`; len(tokens) if none does."""
-    depth = 0
-    for index in range(opening, len(tokens)):
-        if tokens[index].text == "(":
-            depth += 1
-        elif tokens[index].text == ")":
-            depth -= 1
-            if depth == 0:
-                return index
-    return len(tokens)
 
 
 def parse(sql: str) -> Statement:
@@ -229,13 +171,12 @@ def parse_once(sql: str) -> Statement:
             "You can only execute one statement at a time. Use executescript() for several."
         )
     if not statements:
-        return Statement("", (), 0, "", StatementKind.EMPTY, Placeholders(()), None)
+        return Statement("", (), "", StatementKind.EMPTY, Placeholders(()), "")
     tokens = tuple(statements[0])
     if offset := tokens[0].start:
         tokens = tuple(Token(token.kind, token.text, token.start - offset) for token in tokens)
     text = _text_of(sql, statements[0])
-    main = _main(tokens)
-    verb = tokens[main].keyword if main < len(tokens) else ""
+    verb = _verb(tokens)
     kind = _KINDS.get(verb, StatementKind.UNKNOWN)
     locks = kind in (StatementKind.READ, StatementKind.EXPLAIN) and [
         token.keyword for token in tokens[-2:]
@@ -243,12 +184,7 @@ def parse_once(sql: str) -> Statement:
     if locks:
         tokens = tokens[:-2]
         text = text[: tokens[-1].end]
-    returning = None
-    if kind is StatementKind.WRITE:
-        for index, token in at_depth_zero(tokens, main + 1):
-            if token.keyword == "RETURNING":
-                returning = index
-                break
+    head = _before_returning(text, tokens) if kind is StatementKind.WRITE else text
     is_stateless = (
         kind is StatementKind.READ and not locks and STATE_FUNCTIONS.isdisjoint(_called(tokens))
     )
@@ -256,7 +192,7 @@ def parse_once(sql: str) -> Statement:
     placeholders = Placeholders(
         (token.start, token.text) for token in tokens if token.kind is parameter
     )
-    return Statement(text, tokens, main, verb, kind, placeholders, returning, locks, is_stateless)
+    return Statement(text, tokens, verb, kind, placeholders, head, locks, is_stateless)
 
 
 _parse_cached = lru_cache(maxsize=1024)(parse_once)
@@ -301,13 +237,21 @@ def _body_ended(statement: Sequence[Token]) -> bool:
     return len(statement) > 1 and statement[-1].keyword == "END" and statement[-2].text == ";"
 
 
-def _main(tokens: Sequence[Token]) -> int:
-    """Return the index of the verb: the first token, or the one after a WITH clause."""
+def _before_returning(text: str, tokens: Sequence[Token]) -> str:
+    """Return a write without its RETURNING clause. The word is reserved, so it can mean nothing else."""
+    if "returning" not in text.lower():  # quicker than the tokens of a long VALUES
+        return text
+    starts = (token.start for token in reversed(tokens) if token.keyword == "RETURNING")
+    return text[: next(starts, None)]
+
+
+def _verb(tokens: Sequence[Token]) -> str:
+    """Return the first keyword, or the one after a WITH clause."""
     if tokens[0].keyword != "WITH":
-        return 0
-    verbs = (
-        index
-        for index, token in at_depth_zero(tokens, 1)
-        if tokens[index - 1].text == ")" and token.keyword in _KINDS
-    )
-    return next(verbs, len(tokens))
+        return tokens[0].keyword
+    depth = 0
+    for token, following in pairwise(tokens):
+        depth += (token.text == "(") - (token.text == ")")
+        if depth == 0 and token.text == ")" and following.keyword in _KINDS:
+            return following.keyword
+    return ""

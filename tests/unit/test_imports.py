@@ -74,6 +74,13 @@ def test_driver(file: Path) -> None:
     assert found - allowed == set()
 
 
+def test_only_one_package_sees_tokens() -> None:
+    for file in {*files("pyrqlite")} - {*files("pyrqlite/_sql")}:
+        inner = ("pyrqlite._sql.tokens", "pyrqlite._sql.grammar")
+        assert not [module for module, _ in imports(file) if module.startswith(inner)], file
+        assert ".tokens" not in file.read_text(), file
+
+
 def test_driver_starts_the_embedded_server_only_when_asked() -> None:
     at_import = {module for module, eager in imports(ROOT / BRIDGE) if eager}
     assert not [module for module in at_import if module.startswith("rqlite_embedded")]

@@ -9,7 +9,7 @@ from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.write import write_in
-from pyrqlite._sql.ddl import query_of_create
+from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -94,5 +94,5 @@ def _schema(
 def _ignores_schema(statement: Statement) -> bool:
     """Return whether no table matters to the statement: it is a PRAGMA, or DDL that copies no rows."""
     if statement.kind is StatementKind.DEFINITION:
-        return query_of_create(statement) is None
+        return not isinstance(statement.tree, tree.CreateTableAs | tree.Unknown)
     return statement.kind is StatementKind.PRAGMA

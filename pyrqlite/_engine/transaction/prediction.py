@@ -161,9 +161,9 @@ def _target(statement: Statement, schema: Schema) -> _Target | None:
         or table.kind != "table"
         or table.strict
         or table.without_rowid
-        or table.text.generated
-        or table.text.resolves_conflicts
-        or any(trigger.text.event == statement.verb for trigger in table.triggers)
+        or any(column.generated for column in table.columns)
+        or table.resolves_conflicts
+        or any(trigger.fires_on(statement.verb) for trigger in table.triggers)
         or (statement.verb != "DELETE" and any(each.can_refuse_values for each in table.indexes))
     ):
         return None
@@ -185,11 +185,7 @@ def _target(statement: Statement, schema: Schema) -> _Target | None:
 def _insert_target(insert: tree.Insert, table: Table) -> _Target | None:
     name, rows = fold(table.name), inserted_rows(insert, table)
     returned = [] if insert.returning is None else insert.returning.columns
-    if (
-        rows is None
-        or table.text.checks
-        or not all(_is_key(each, table, name) for each in returned)
-    ):
+    if rows is None or table.checks or not all(_is_key(each, table, name) for each in returned):
         return None
     return _Target(table, name, rows, returned=len(returned))
 
@@ -201,9 +197,7 @@ def _change_target(write: tree.Update | tree.Delete, table: Table) -> _Target | 
         return None
     if key is not None and fold(key.name) in changes:
         return None
-    if table.text.checks and any(
-        names_in(check) & changes.keys() for check in table.definition.walk(tree.Check)
-    ):
+    if any(names_in(check) & changes.keys() for check in table.checks):
         return None
     found = None if write.where is None else equality_of(write.where, table, name)
     keys = found.operands if found is not None and found.column is key else ()
@@ -282,8 +276,8 @@ def _table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None
     may_skip_rows = (
         insert.resolution in ("IGNORE", "FAIL")
         or any(each.where or not each.assignments for each in insert.upserts)
-        or table.text.resolves_conflicts
-        or any(trigger.text.ignores for trigger in table.triggers)
+        or table.resolves_conflicts
+        or any(trigger.ignores for trigger in table.triggers)
         or any(isinstance(each, tree.Unknown) for each in definitions)
     )
     shows_other_rows = insert.returning and (
@@ -454,7 +448,7 @@ class _Predictor:
         """Check that no foreign key is set, unless SQLite checks it at the commit only."""
         if not self.schema.enforces_foreign_keys:
             return
-        for key in self.table.text.foreign_keys:
+        for key in self.table.foreign_keys:
             if not key.is_deferred and any(row.get(fold(name)) is not None for name in key.columns):
                 raise _UncertainError
 
@@ -468,7 +462,7 @@ class _Predictor:
         return any(
             key.parent == self.name
             for table in self.schema.tables.values()
-            for key in table.text.foreign_keys
+            for key in table.foreign_keys
         )
 
     def _unique(self, row: Mapping[str, Value], others: str = "") -> Iterator[UniqueRow]:

@@ -13,7 +13,7 @@ from typing import Any
 
 import apsw
 import pytest
-from syntaqlite import Syntaqlite
+from syntaqlite import Syntaqlite  # type: ignore[import-untyped]
 
 from pyrqlite import Error
 from pyrqlite._sql import tree

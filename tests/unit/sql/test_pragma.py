@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite._sql.pragma import refuse
 from pyrqlite._sql.statement import parse
-from pyrqlite.errors import NotSupportedError
+from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
 
 @pytest.mark.parametrize(
@@ -20,6 +20,8 @@ from pyrqlite.errors import NotSupportedError
         "CREATE TABLE temp.x(a)",
         'CREATE TABLE IF NOT EXISTS "Temp".x(a)',
         "DROP TABLE temp.x",
+        "INSERT INTO t SELECT 1 FROM t, temp.x",
+        "CREATE TEMP TABLE x(a) OF TOMORROW",
         "INSERT INTO temp.x VALUES (1)",
         "UPDATE OR IGNORE temp.x SET a = 1",
         "DELETE FROM temp.x",
@@ -45,3 +47,8 @@ def test_refused(sql: str) -> None:
 )
 def test_not_refused(sql: str) -> None:
     refuse(parse(sql))
+
+
+def test_a_pragma_with_wrong_syntax_is_not_sent() -> None:
+    with pytest.raises(InvalidStatementError, match='near "x": syntax error'):
+        refuse(parse("PRAGMA user_version = 1 x"))

@@ -5,13 +5,20 @@ from __future__ import annotations
 import itertools
 import json
 import sqlite3
+from dataclasses import replace
 
 import apsw
 import pytest
 
-from pyrqlite._sql.ddl import ForeignKey, read_table, read_trigger
 from pyrqlite._sql.functions import Source
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, Table, schema_from_rows
+from pyrqlite._sql.schema import (
+    SCHEMA_QUERIES,
+    ForeignKey,
+    Schema,
+    Table,
+    Trigger,
+    schema_from_rows,
+)
 from tests.unit.sql.sqlite_oracle import schema_of
 
 DEFINITIONS = """
@@ -153,11 +160,11 @@ def test_what_defaults_read(schema: Schema) -> None:
 
 def test_triggers_and_views(schema: Schema) -> None:
     [stamp] = _table(schema, "plain").triggers
-    assert (stamp.text.event, stamp.sources) == ("UPDATE", Source.CLOCK)
-    assert stamp.text.writes == {"plain"}
+    assert (stamp.fires_on("UPDATE"), stamp.sources) == (True, Source.CLOCK)
+    assert stamp.writes == {"plain"}
     [through] = schema.triggers_on("Seen")
-    assert through.text.event == "INSERT"
-    assert through.text.writes == {"keys"}
+    assert through.fires_on("INSERT")
+    assert through.writes == {"keys"}
     clocked = schema.view("clocked")
     assert clocked is not None
     assert clocked.sources == Source.CLOCK
@@ -230,7 +237,8 @@ def test_the_work_grows_linearly_with_the_tables() -> None:
 
 
 def test_reading_a_create_table() -> None:
-    text = read_table(
+    connection = apsw.Connection(":memory:")
+    connection.execute(
         """CREATE TABLE "t x" (
             id INTEGER PRIMARY KEY AUTOINCREMENT,
             a TEXT COLLATE rtrim DEFAULT ('x' COLLATE nocase) CHECK (a <> ','),
@@ -242,16 +250,21 @@ def test_reading_a_create_table() -> None:
             FOREIGN KEY (c) REFERENCES s NOT DEFERRABLE INITIALLY DEFERRED
         )"""
     )
-    assert text.collations == {"a": "RTRIM", "c": "NOCASE"}
-    assert text.replaces_null == {"b"}
-    assert [" ".join(t.text for t in check) for check in text.checks] == [
-        "a <> ','",
-        "b > 1 AND ( c < 2 )",
-        "1",
+    table = _table(schema_of(connection), "t x")
+    assert [*map(table.collation, table.columns)] == ["BINARY", "RTRIM", "BINARY", "NOCASE"]
+    assert [table.sql[check.start : check.stop] for check in table.checks] == [
+        "CHECK (a <> ',')",
+        "CHECK (b > 1 AND (c < 2))",
+        "CHECK (1)",
     ]
-    assert text.resolves_conflicts
-    assert text.autoincrement
-    assert text.foreign_keys == [
+    unknown = replace(table, sql=f"{table.sql} OF TOMORROW")
+    assert {*map(unknown.collation, unknown.columns)} == {""}
+    for each in (table, unknown):
+        assert each.checks
+        assert each.resolves_conflicts
+        assert each.autoincrement
+        assert [key.parent for key in each.foreign_keys] == [*"pqrss"]
+    assert table.foreign_keys == [
         ForeignKey(("b",), "p", False),
         ForeignKey(("c",), "q", False),
         ForeignKey(("a", "b"), "r", False),
@@ -282,8 +295,13 @@ def test_reading_a_create_table() -> None:
     ],
 )
 def test_reading_a_create_trigger(sql: str, event: str, writes: set[str], ignores: bool) -> None:
-    text = read_trigger(f"CREATE TRIGGER {sql}")
-    assert (text.event, set(text.writes), text.ignores) == (event, writes, ignores)
+    trigger = Trigger("t", "a", f"CREATE TRIGGER {sql}")
+    events = [*filter(trigger.fires_on, ("INSERT", "UPDATE", "DELETE"))]
+    assert (events, set(trigger.writes), trigger.ignores) == ([event], writes, ignores)
+    unknown = replace(trigger, sql=f"{trigger.sql} OF TOMORROW")
+    assert unknown.fires_on(event)
+    assert unknown.ignores
+    assert unknown.writes >= writes
 
 
 def test_answers_are_json_texts() -> None:

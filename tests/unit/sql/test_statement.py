@@ -167,7 +167,12 @@ def test_whatever_sqlite_takes_is_of_the_right_kind(sql: str) -> None:
     ],
 )
 def test_returning_is_found_outside_of_parentheses_and_quotes(sql: str, returns: bool) -> None:
-    assert (parse(sql).returning is not None) is returns
+    assert parse(sql).has_returning is returns
+
+
+def test_only_a_call_reads_the_state_of_the_connection() -> None:
+    assert parse("SELECT changes, 'total_changes' FROM t").is_stateless
+    assert not parse('SELECT "Changes" /* */ ()').is_stateless
 
 
 def test_nothing_is_an_empty_statement() -> None:
