@@ -79,12 +79,15 @@ _SHOWN = {"on": "1", "yes": "1", "true": "1", "off": "0", "no": "0", "false": "0
 
 
 def _pragma(statement: Statement) -> tree.Pragma | None:
-    """Return the tree of a PRAGMA; None for other statements. Raises InvalidStatementError for wrong syntax."""
+    """Return the tree of a PRAGMA; None for other statements. Raises an error for wrong syntax."""
     if statement.kind is not StatementKind.PRAGMA:
         return None
     if isinstance(statement.tree, tree.Unknown):
         # The server must not see it: SQLite applies a PRAGMA while it reads it.
-        raise InvalidStatementError(statement.tree.reason)
+        reason = statement.tree.reason
+        if shared := _SHARED.intersection(name.folded for name in statement.tree.names):
+            raise NotSupportedError(f"PRAGMA {min(shared)} cannot be set over rqlite ({reason})")
+        raise InvalidStatementError(reason)
     assert isinstance(statement.tree, tree.Pragma)
     return statement.tree
 
