@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._sql.statement import parse
+from pyrqlite._sql.statement import parse, split
 from pyrqlite._transport.io import Request
 from tests.transactions.clients import Counting, counting
 
@@ -105,7 +105,7 @@ def expect_writes_first(carried: Counting) -> None:
     for request in sent:
         first = json.loads(request.body or b"")[0]
         text = first if isinstance(first, str) else first[0]
-        assert parse(text).verb in WRITES, request.target
+        assert all(parse(each).verb in WRITES for each in split(text)), request.target
 
 
 def _is_transaction(request: Request) -> bool:
