@@ -20,7 +20,7 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session, send_stateme
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._forks import with_lock
-from pyrqlite._plan.access import access_of
+from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked

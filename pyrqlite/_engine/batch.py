@@ -9,8 +9,9 @@ from pyrqlite._engine.prepare import Prepared, Rows
 from pyrqlite._engine.returning import returned, returning_text
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._plan import bulk_insert
-from pyrqlite._plan.returning import PackedReturning, makes_rowid
-from pyrqlite._plan.row_keys import UnkeyedInsert, with_key
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.returning import PackedReturning
+from pyrqlite._plan.row_keys import UnkeyedInsert
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -49,32 +50,38 @@ def make_batch(
 
     Raises DataError if many rows are too large for one request.
     """
+    completed = prepared.completed
+    assert isinstance(completed, WritePlan)
     if not prepared.is_single:
-        items = None if options.queue else _packed_items(session, prepared, unkeyed)
-        return Batch(
-            items or _listed_items(session, _with_next_key(prepared.frozen, unkeyed), prepared.rows)
+        plan = completed.variant(prepared.frozen)
+        items = (
+            None
+            if options.queue or not plan.is_packable
+            else _packed_items(session, prepared, unkeyed)
         )
-    statement = _with_next_key(prepared.statement, unkeyed)
-    if prepared.completed.has_returning and not (options.queue or session.is_pipelined):
-        text, packed = yield from returning_text(session, statement, prepared.schema)
+        return Batch(
+            items or _listed_items(session, _with_next_key(plan, unkeyed).statement, prepared.rows)
+        )
+    plan = _with_next_key(completed.variant(prepared.statement), unkeyed)
+    statement = plan.statement
+    if statement.has_returning and not (options.queue or session.is_pipelined):
+        text, packed = yield from returning_text(session, plan)
         return Batch([item(text, prepared.values)], packed=packed)
     return Batch(
         [item(statement.text, prepared.values)],
         counts_rows=statement.kind is StatementKind.WRITE,
-        makes_rowid=makes_rowid(prepared.completed, prepared.schema),
+        makes_rowid=completed.makes_rowid,
     )
 
 
-def _with_next_key(statement: Statement, unkeyed: UnkeyedInsert | None) -> Statement:
-    return statement if unkeyed is None else with_key(statement, unkeyed.place, unkeyed.next_key)
+def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:
+    return plan if unkeyed is None else plan.with_key(unkeyed.place, unkeyed.next_key)
 
 
 def _packed_items(
     session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None
 ) -> list[Item] | None:
     """Return a few statements for many rows; None if they would not mean the same."""
-    if not bulk_insert.is_packable(prepared.frozen):
-        return None
     try:
         packed = bulk_insert.pack(
             prepared.frozen,

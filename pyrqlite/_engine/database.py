@@ -5,7 +5,8 @@ from __future__ import annotations
 import atexit
 import time
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from dataclasses import dataclass
+from functools import lru_cache
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
@@ -13,48 +14,29 @@ from pyrqlite._engine.key_ranges import KeyRanges
 from pyrqlite._engine.local.file_freshness import FileFreshness
 from pyrqlite._engine.transaction.lock_queue import LocalQueue
 from pyrqlite._engine.transaction.versions import Clock
-from pyrqlite._forks import with_lock
-from pyrqlite._plan.packed_read import PackedRead
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
 
-K = TypeVar("K")
-V = TypeVar("V")
 _SCHEMA_SECONDS = 60.0
 
 
-class Cache(Generic[K, V]):
-    """A dictionary of limited size, which drops the oldest item. Reading takes no lock."""
+@dataclass(slots=True)
+class Width:
+    """The number of columns of a query that does not tell it by its text, once the server has."""
 
-    _lock: Any
-
-    def __init__(self, size: int) -> None:
-        self._size = size
-        with_lock(self)
-        self._items: dict[K, V] = {}
-        self.get: Callable[[K], V | None] = self._items.get
-
-    def put(self, key: K, value: V) -> None:
-        with self._lock:
-            self._items.pop(key, None)
-            self._items[key] = value
-            if len(self._items) > self._size:
-                del self._items[next(iter(self._items))]
+    columns: int | None = None
 
 
 class SchemaCache:
     """The schema; None if it is not loaded yet, or if the user may not read it.
 
     `time` is the clock of the version table when it was loaded; `expires_at` is a time of monotonic().
-    `packed_reads` has the forms of queries by this schema. Its keys are the two texts of a query, its known width,
-    and whether the schema was fresh.
     """
 
     def __init__(self) -> None:
         self.schema: Schema | None = None
         self.time = 0
-        self.packed_reads: Cache[tuple[str, str, int | None, bool], PackedRead] = Cache(1024)
         self.expires_at = 0.0
 
     def is_fresh(self) -> bool:
@@ -63,13 +45,10 @@ class SchemaCache:
 
     def put(self, schema: Schema | None, time_of_versions: int = 0) -> None:
         """Store a schema that was just loaded."""
+        if self.schema is not None and self.schema is not schema:
+            self.schema.drop_plans()
         self.schema, self.time = schema, time_of_versions
-        self.forget_packed_reads()
         self.expires_at = time.monotonic() + _SCHEMA_SECONDS
-
-    def forget_packed_reads(self) -> None:
-        """Choose the form of each query again."""
-        self.packed_reads = Cache(1024)
 
     def time_of(self, schema: Schema | None) -> int:
         """Return the time of this schema; 0 if another thread or task has replaced it."""
@@ -86,8 +65,8 @@ class Database:
 
     def __init__(self, options: Options) -> None:
         self.cluster = Cluster(options)
-        # The number of columns of queries that do not tell it by their text.
-        self.widths: Cache[str, int] = Cache(2048)
+        # By the hash of the text, which may be long. A wrong width only costs a request.
+        self.width: Callable[[int], Width] = lru_cache(2048)(lambda _: Width())
         self.schema_cache = SchemaCache()
         self.clock = Clock()
         self.local = None if options.local is None else FileFreshness(options.local)

@@ -21,7 +21,8 @@ from pyrqlite._engine.transaction.locks import in_turn, release_locks
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.write import change_database, write
-from pyrqlite._sql import tree
+from pyrqlite._plan.plan import plan
+from pyrqlite._plan.syntax import begins_with_common_tables, ends_with_returning
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
@@ -59,24 +60,11 @@ def execute_many(
     if statement.kind is not StatementKind.WRITE:
         raise ProgrammingError("executemany() can only execute DML statements.")
     rows = adapt_rows(statement, parameters)
-    if _ends_with_returning(statement):
+    if ends_with_returning(statement):
         statement = parse(statement.without_returning)
         rows = [values[: statement.placeholders.count] for values in rows]
     outcome = yield from _execute_with_state(session, statement, rows, options)
     return Outcome(rowcount=outcome.rowcount)
-
-
-def _ends_with_returning(statement: Statement) -> bool:
-    node = statement.tree
-    return (
-        isinstance(node, tree.Write)
-        and node.returning is not None
-        and node.returning.stop == node.stop
-    )
-
-
-def _begins_with_common_tables(statement: Statement) -> bool:
-    return isinstance(statement.tree, tree.Write | tree.Query) and statement.tree.with_ is not None
 
 
 def _execute_with_state(
@@ -96,7 +84,7 @@ def _execute_with_state(
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
     was_open = session.transaction is not None
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
-    begins = writes and not (session.mode.like_sqlite3 and _begins_with_common_tables(statement))
+    begins = writes and not (session.mode.like_sqlite3 and begins_with_common_tables(statement))
     transaction = Transaction.for_statement(session, writes=begins)
     if transaction is not None:
         flow = execute_in(session, transaction, statement, rows, options)
@@ -106,7 +94,7 @@ def _execute_with_state(
     if kind is StatementKind.WRITE:
         flow = write(session, statement, rows, options)
         return (yield from (flow if options.queue else in_turn(session, flow)))
-    prepared = yield from prepare(session, statement, rows, options)
+    prepared = prepare(session, plan(statement, None), rows, options)
     if kind is StatementKind.READ and not options.queue:
         query = Query(statement, prepared.statement, prepared.values)
         return (yield from read(session, query, options))

@@ -8,15 +8,14 @@ from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._plan.driver_tables import ROW_KEYS
+from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.row_keys import (
     KEY_TAKEN,
     UnkeyedInsert,
     reservation,
-    unkeyed_insert,
 )
 from pyrqlite._protocol.endpoints import REQUEST
-from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.schema import Table
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError
 
@@ -53,7 +52,7 @@ def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int 
 class KeyedRows(NamedTuple):
     """A write, after the driver has decided where the keys of its new rows come from."""
 
-    statement: Statement
+    plan: WritePlan
     rows: Rows
     keys: range | None = None  # the reserved keys that are among the values
     column: str = ""  # of these keys, as SQLite names it in an error
@@ -72,13 +71,14 @@ def check_key_taken(keyed: KeyedRows, error: DatabaseError) -> None:
 
 
 def give_keys(
-    session: Session, insert: UnkeyedInsert, rows: Rows, after: int = 0
+    session: Session, plan: WritePlan, rows: Rows, after: int = 0
 ) -> Flow[KeyedRows | None]:
     """Give reserved keys greater than `after` to an INSERT that is run once for each of `rows`.
 
     None if these have keys already, or the table has no room for more.
     """
-    if insert.has_keys(rows):
+    insert = plan.keys
+    if insert is None or insert.has_keys(rows):
         return None
     per_run = len(insert.numbers)
     first = yield from reserve_keys(session, insert.table, per_run * len(rows), after)
@@ -92,21 +92,19 @@ def give_keys(
         rows = [insert.with_keys(values, key) for values, key in pairs]
     assert insert.table.rowid_column is not None
     column = f"{insert.table.name}.{insert.table.rowid_column.name}"
-    return KeyedRows(insert.keyed, rows, keys, column)
+    return KeyedRows(plan.variant(insert.keyed), rows, keys, column)
 
 
-def avoid_reserved_keys(
-    session: Session, statement: Statement, rows: Rows, schema: Schema | None
-) -> Flow[KeyedRows]:
+def avoid_reserved_keys(session: Session, plan: WritePlan, rows: Rows) -> Flow[KeyedRows]:
     """Keep an INSERT outside of transactions from taking a reserved key."""
-    unchanged = KeyedRows(statement, rows)
-    if schema is None or ROW_KEYS not in schema.tables:
+    unchanged = KeyedRows(plan, rows)
+    if plan.schema is None or ROW_KEYS not in plan.schema.tables:
         return unchanged
-    insert = unkeyed_insert(statement, schema)
+    insert = plan.keys
     # With AUTOINCREMENT, keys are reserved in SQLite's own sequence.
     if insert is None or insert.table.autoincrement or insert.has_keys(rows):
         return unchanged
     # A subquery finds the key of a single row, which saves the request for a reservation.
     if len(insert.numbers) == 1:
-        return KeyedRows(insert.unkeyed, rows, unkeyed=insert)
-    return (yield from give_keys(session, insert, rows)) or unchanged
+        return KeyedRows(plan.variant(insert.unkeyed), rows, unkeyed=insert)
+    return (yield from give_keys(session, plan, rows)) or unchanged

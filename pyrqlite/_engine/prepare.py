@@ -10,16 +10,14 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import Any
 
-from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Session
-from pyrqlite._plan.determinism.calls import Calls
-from pyrqlite._plan.determinism.constants import Constants, plan_constants
+from pyrqlite._plan.determinism.constants import Constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
+from pyrqlite._plan.plan import Plan
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
-from pyrqlite._sql.schema import Schema, cached_by_schema
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
-from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
@@ -64,9 +62,7 @@ class Prepared:
 
     original: Statement
     schema: Schema | None  # that it was prepared for
-    completed: (
-        Statement  # with DEFAULTs; its text is the same every time, so its analysis is cached
-    )
+    completed: Plan  # with DEFAULTs; its text is the same every time
     given: Rows  # the values for `completed`
     frozen: Statement  # with constants in place of clocks and random numbers
     rows: Rows  # the values for `frozen`
@@ -81,56 +77,43 @@ class Prepared:
 
 def prepare(
     session: Session,
-    statement: Statement,
+    plan: Plan,
     rows: Rows,
     options: CallOptions,
-    schema: Schema | None = None,
     *,
     constant: bool = False,
-) -> Flow[Prepared]:
-    """Complete an INSERT by `schema`, and replace clocks and random numbers by constants.
+) -> Prepared:
+    """Complete an INSERT, and replace clocks and random numbers by constants.
 
     There has to be a row. With `constant` the clocks of queries are replaced too.
     """
-    if statement.kind is StatementKind.WRITE and schema is None:
-        schema = yield from current_schema(session)
-    frozen = completed = statement
-    given = rows
+    statement, schema = plan.statement, plan.schema
+    frozen, completed, given = statement, plan, rows
     # The server does not replace clocks in a write with RETURNING: its parser never sees it.
     if options.freeze or statement.has_returning:
-        completed, calls = _complete(session, statement, schema, options)
+        _check(session, plan.constants, options)
+        completed, calls = plan.completed or plan, plan.constants.calls
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
         is_read = statement.kind is StatementKind.READ and not constant
-        if completed is not statement or calls.uses_state or (calls.all and not is_read):
-            text, rows = freeze(completed, rows, context(session, schema), statement)
-            frozen = parse_once(text)
+        if completed is not plan or calls.uses_state or (calls.all and not is_read):
+            sources, original = context(session, schema), (statement, plan.calls)
+            text, rows = freeze(completed.statement, rows, sources, original, calls)
+            frozen = completed.statement if text == completed.statement.text else parse_once(text)
     sent, bound = frozen, bind_stored(rows[0])
     if bound.templates:
-        sent = parse_once(apply_templates(frozen.text, frozen.placeholders, bound.templates))
+        sent = frozen.variant(apply_templates(frozen.text, frozen.placeholders, bound.templates))
     return Prepared(statement, schema, completed, given, frozen, rows, sent, bound.values)
 
 
-def _complete(
-    session: Session, statement: Statement, schema: Schema | None, options: CallOptions
-) -> tuple[Statement, Calls]:
-    """Return the completed statement, and its calls of functions that are not constant.
-
-    Warns of what would differ between nodes even so, once for each cause and database.
-    """
-    plan = _analyse(statement, schema) if schema else plan_constants(statement, None)
-    if plan.counts_rows and options.queue:  # nobody would hear that the server has refused it
+def _check(session: Session, constants: Constants, options: CallOptions) -> None:
+    """Warn of what would differ between nodes in spite of constants, once for each cause and database."""
+    if constants.counts_rows and options.queue:  # nobody would hear that the server has refused it
         raise NotSupportedError(f"a queued write cannot count its rows, and {MANY_ROWS}")
     warned = session.database.warned
-    for cause in plan.causes:
+    for cause in constants.causes:
         if cause.key not in warned:
             warned.add(cause.key)
             warn(cause.message, DeterminismWarning)
-    return plan.statement, plan.calls
-
-
-@cached_by_schema
-def _analyse(statement: Statement, schema: Schema) -> Constants:
-    return plan_constants(statement, schema)
 
 
 def context(session: Session, schema: Schema | None) -> Context:

@@ -14,8 +14,8 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_statements
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan.access import Access
-from pyrqlite._plan.columns import count_columns, known_columns, shows_columns
 from pyrqlite._plan.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
+from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, item
 from pyrqlite._sql.pragma import pragma_name
@@ -23,8 +23,6 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, InternalError, ProgrammingError
-
-_UNKNOWN_SCHEMA = Schema(0, False, {}, {}, {})
 
 # Sends statements, and returns an answer with as many results.
 ItemSender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
@@ -125,14 +123,13 @@ def _read_at_node(
     cache = database.schema_cache
     is_fresh = monotonic() < cache.expires_at
     # A read that any node may answer must work without a leader, which loading the schema needs.
-    if not is_fresh and options.read_kind is RequestKind.READ and shows_columns(query.original):
+    if (
+        not is_fresh
+        and options.read_kind is RequestKind.READ
+        and ReadPlan.of(query.original, None).shows_columns
+    ):
         is_fresh = (yield from current_schema(session)) is not None
-    text, packed_reads = query.statement.text, cache.packed_reads
-    key = (query.original.text, text, database.widths.get(text), is_fresh)
-    packed = packed_reads.get(key)
-    if packed is None:
-        packed = _packed(database, query, (is_fresh and cache.schema) or _UNKNOWN_SCHEMA)
-        packed_reads.put(key, packed)
+    packed = _packed(database, query, cache.schema if is_fresh else None)
     while True:
         try:
             return (yield from read_rows(session, query, send, snapshot, packed))
@@ -140,8 +137,8 @@ def _read_at_node(
             if options.read_kind.led:
                 cache.expire()
             elif packed.columns is not None:  # this node may count versions in its own way
-                database.widths.put(text, len(packed.columns.packings))
-            packed = _packed(database, query, None)
+                database.width(hash(query.statement.text)).columns = len(packed.columns.packings)
+            packed = _packed(database, query, None, asks=True)
         except ProgrammingError as error:
             # A node that has just started may not know its tables yet. The level none asks for what the node has.
             if "no such table" not in str(error) or options.level in ("none", "strong"):
@@ -149,14 +146,15 @@ def _read_at_node(
             options = options.replace(level="strong", freshness=None, freshness_strict=False)
 
 
-def _packed(database: Database, query: Query, schema: Schema | None) -> PackedRead:
-    """Return the form of a query. Without a schema, the server has to tell its columns."""
-    width = database.widths.get(query.statement.text)
-    columns = known_columns(query.original, schema) if schema and width is None else None
+def _packed(
+    database: Database, query: Query, schema: Schema | None, *, asks: bool = False
+) -> PackedRead:
+    """Return the form of a query. If it `asks`, the server has to tell its columns."""
+    width = database.width(hash(query.statement.text)).columns
     capabilities = database.capabilities
     # The first read expects a new server. `read_rows` repeats it if that was wrong.
     is_old = capabilities.sqlite_version is not None and not capabilities.has_exact_json_reals
-    return PackedRead(query, columns, width or count_columns(query.statement), long_reals=is_old)
+    return ReadPlan.of(query.original, schema).packed(query.statement, width, asks, is_old)
 
 
 def last_write(session: Session) -> Flow[int]:
@@ -175,7 +173,7 @@ def read_rows(
     """Return the rows of a query that is sent by `send`, exact."""
     database = session.database
     text = query.statement.text
-    read = read or _packed(database, query, None)
+    read = read or _packed(database, query, None, asks=True)
     capabilities = database.capabilities
     for _ in range(5):
         items = read.items(query.values)
@@ -192,7 +190,6 @@ def read_rows(
             *results, found = results
             capabilities.note_result(found)
         if not (read.long_reals or capabilities.has_exact_json_reals):
-            database.schema_cache.forget_packed_reads()
             read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
             continue
         try:
@@ -200,7 +197,7 @@ def read_rows(
             return Outcome(described, rows, len(rows))
         except WrongForm as wrong:
             read = PackedRead(query, None, wrong.width, wrong.packing, long_reals=read.long_reals)
-            database.widths.put(text, wrong.width)
+            database.width(hash(text)).columns = wrong.width
     raise InternalError(
         "the columns of a query changed with every attempt to read it: run it again"
     )

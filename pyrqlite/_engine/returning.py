@@ -7,7 +7,8 @@ from typing import NoReturn
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.schema import current_schema, learn_columns
 from pyrqlite._engine.session import Outcome, Session
-from pyrqlite._plan.returning import PackedReturning, pack_returning, view_returned
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.returning import PackedReturning, view_returned
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql import tree
@@ -17,13 +18,12 @@ from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError
 
 
-def returning_text(
-    session: Session, statement: Statement, schema: Schema | None
-) -> Flow[tuple[str, PackedReturning]]:
+def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedReturning]]:
     """Return the text to send for a write with RETURNING, and how to unpack its rows.
 
     Raises ProgrammingError for bad syntax or a missing table, and NotSupportedError if values would not be exact.
     """
+    statement, schema = plan.statement, plan.schema
     write = statement.tree
     if not isinstance(write, tree.Write):
         return (yield from _refuse(session, statement))
@@ -31,12 +31,13 @@ def returning_text(
     if _is_missing(name, schema):  # another program may just have created it
         session.database.expire_schema()
         schema = yield from current_schema(session)
+        plan = WritePlan.of(statement, schema)
         if _is_missing(name, schema):
             written = ".".join(part.text for part in name.walk(tree.Name))
             raise statement_error(f"no such table: {written}")
     if schema is not None and (view := view_returned(statement, schema)):
         yield from learn_columns(session, schema, view)
-    packed = pack_returning(statement, schema)
+    packed = plan.returning
     is_exact = session.database.capabilities.has_exact_json_reals
     return packed.text if is_exact else packed.text_with_long_reals, packed
 

@@ -54,11 +54,11 @@ def schema_after(session: Session, items: Sequence[Item]) -> Flow[Schema]:
 
 
 def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:
-    """Add the columns of a view or a virtual table to what is derived from the schema.
+    """Add the columns of a view or a virtual table to `schema.described`.
 
     The schema's own queries leave them out, since one broken view would fail them all.
     """
-    if view in schema.derived:
+    if view in schema.described:
         return
     items: list[Item] = [SCHEMA_QUERIES[0], f"SELECT * FROM {quote_name(view.name)} LIMIT 0"]
     answer = yield from send_query(session, items, "strong")
@@ -68,7 +68,7 @@ def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[
         for name, declared in zip(result.columns or (), result.types, strict=True)
     ]
     # If the view is broken, every statement that uses it fails anyway.
-    schema.derived[view] = (
+    schema.described[view] = (
         Table(view.name, "view", view.sql, False, False, tuple(columns), (), ())
         if columns
         else None

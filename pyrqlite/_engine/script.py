@@ -21,6 +21,8 @@ from pyrqlite._engine.write import check_all, send_with_versions
 from pyrqlite._plan.access import (
     DEFINITION,
 )
+from pyrqlite._plan.plan import plan
+from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, refuse
@@ -118,11 +120,14 @@ def write_script(
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
-        elif schema is None and _may_insert_into(statement, defined):
+        elif schema is None and may_insert_into(statement, defined):
             # Its DEFAULTs are not in the cached schema.
             readable = yield from current_schema(session)
             schema = readable and (yield from schema_after(session, items))
-        prepared = yield from prepare(session, statement, [()], options, schema)
+        current = schema
+        if current is None and statement.kind is StatementKind.WRITE:
+            current = yield from current_schema(session)
+        prepared = prepare(session, plan(statement, current), [()], options)
         items.append(item(prepared.statement.text, prepared.values))
     if items:
         answer = yield from send_with_versions(
@@ -139,14 +144,3 @@ def write_script(
             if statement.kind is StatementKind.WRITE:
                 session.state.note(Outcome(rowcount=result.rows_affected))
     return Outcome()
-
-
-def _may_insert_into(statement: Statement, tables: Collection[str]) -> bool:
-    match statement.tree:
-        case tree.Insert(target=target):
-            return target.name.folded in tables
-        case tree.Unknown(names=names):
-            return statement.kind is StatementKind.WRITE and any(
-                name.folded in tables for name in names
-            )
-    return False

@@ -19,9 +19,9 @@ from pyrqlite._plan.access import (
     DEFINITION,
     UNKNOWN,
     Access,
-    access_of,
 )
 from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
@@ -42,7 +42,8 @@ def write(
     database, is_schema_new = session.database, False
     while True:
         try:
-            return (yield from _attempt(session, statement, rows, options))
+            plan = WritePlan.of(statement, (yield from current_schema(session)))
+            return (yield from _attempt(session, plan, rows, options))
         except KeyTakenError:
             database.row_keys.clear()
         except NewerError:
@@ -57,14 +58,11 @@ def write(
             is_schema_new = True
 
 
-def _attempt(
-    session: Session, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:
     """Apply a write as the cached schema demands."""
-    schema = yield from current_schema(session)
-    keyed = yield from avoid_reserved_keys(session, statement, rows, schema)
-    prepared = yield from prepare(session, keyed.statement, keyed.rows, options, schema)
-    access = access_of(prepared.completed, prepared.given, schema)
+    keyed = yield from avoid_reserved_keys(session, plan, rows)
+    prepared = prepare(session, keyed.plan, keyed.rows, options)
+    access = prepared.completed.access_for(prepared.given, plan.schema)
     batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
     endpoint = EXECUTE_RETURNING if batch.returns_rows else EXECUTE
     try:
@@ -73,7 +71,7 @@ def _attempt(
             batch.items,
             options,
             access,
-            schema,
+            plan.schema,
             endpoint,
             makes_rowid=batch.makes_rowid,
             begins_with_write=True,

@@ -38,7 +38,7 @@ from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.parameters import bind_stored
-from pyrqlite._sql.schema import Column, Schema, Table, cached_by_schema
+from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.types import Value
 
@@ -99,11 +99,9 @@ class AccessPlan(NamedTuple):
     narrow: _Narrow | None = None
 
 
-def access_of(
-    statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
-) -> Access:
+def bind_access(statement: Statement, plan: AccessPlan, rows: Sequence[Sequence[Value]]) -> Access:
     """Return the access of a statement that runs once for each row of values, as the application gave them."""
-    wide, narrow = plan_access(statement, schema)
+    wide, narrow = plan
     if narrow is None:
         return wide
     if len(rows) == 1:
@@ -144,7 +142,6 @@ def _access_of_definition(node: tree.Node) -> Access:
     return DEFINITION
 
 
-@cached_by_schema
 def _plan_rows(statement: Statement, schema: Schema) -> AccessPlan:
     found = footprint(statement, schema)
     if found is None:

@@ -18,7 +18,7 @@ from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import int_too_large
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, cached
+from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import DataError
 from pyrqlite.types import Value
 
@@ -32,7 +32,6 @@ _FUNCTIONS = frozenset(
 _OPERATORS = frozenset({"+", "-", "*", "/", "%", "||"})
 
 
-@cached
 def is_packable(statement: Statement) -> bool:
     """Return whether the statement would mean the same if it were packed."""
     match statement.tree:

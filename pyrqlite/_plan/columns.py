@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.schema import Schema, Table, cached_by_schema
-from pyrqlite._sql.statement import Statement, cached
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement
 
 # SQL for a value inside a JSON array; `{0}` is the value.
 #
@@ -92,13 +92,11 @@ def count_columns(statement: Statement) -> int | None:
     return None
 
 
-@cached
 def shows_columns(statement: Statement) -> bool:
     """Return whether `known_columns` needs the schema: an entry of the select list is a column."""
     return any(isinstance(entry.value, tree.Reference) for entry in _select_list(statement.tree))
 
 
-@cached_by_schema
 def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
     """Return the columns of a SELECT, or None if only the server can tell them.
 

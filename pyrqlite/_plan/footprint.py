@@ -49,7 +49,6 @@ class Footprints:
 
     def __init__(self, schema: Schema) -> None:
         with_lock(self)
-        # The schema refers to this object. Without a reference back, both are freed at once.
         self._tables, self._views, self._triggers = schema.tables, schema.views, schema.triggers
         self._enforces_foreign_keys = schema.enforces_foreign_keys
         self._copy = copy_schema(schema)
@@ -187,7 +186,5 @@ def written_by_foreign_keys(text: str, schema: Schema) -> set[str] | None:
 
 
 def _footprints(schema: Schema) -> Footprints:
-    found: Footprints | None = schema.derived.get(Footprints)
-    if found is None:
-        found = schema.derived[Footprints] = Footprints(schema)
+    found: Footprints = schema.keep(Footprints, schema)
     return found

@@ -26,7 +26,7 @@ from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import Column, Schema, Table, View, cached_by_schema, written_table
+from pyrqlite._sql.schema import Column, Schema, Table, View, written_table
 from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import NotSupportedError
 
@@ -80,15 +80,8 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
 
     Raises a DatabaseError for a `*` whose columns are not known.
     """
-    if schema is not None:
-        view = view_returned(statement, schema)
-        table = written_table(statement, schema) if view is None else schema.derived.get(view)
-        if table is not None:
-            return _pack_cached(statement, schema, table)
-    return _pack(statement, schema, None)
-
-
-def _pack(statement: Statement, schema: Schema | None, table: Table | None) -> PackedReturning:
+    view = view_returned(statement, schema) if schema else None
+    table = schema.described.get(view) if schema and view else written_table(statement, schema)
     write = statement.tree
     assert isinstance(write, tree.Write)
     assert write.returning is not None
@@ -103,9 +96,6 @@ def _pack(statement: Statement, schema: Schema | None, table: Table | None) -> P
         columns=tuple((cell.name, cell.declared_type) for cell in cells),
         with_rowid=len(values) > len(cells),
     )
-
-
-_pack_cached = cached_by_schema(_pack)
 
 
 def view_returned(statement: Statement, schema: Schema) -> View | Table | None:

@@ -20,9 +20,9 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
-from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, cached_by_schema, written_table
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, written_table
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, cached, parse, parse_once
+from pyrqlite._sql.statement import Statement, parse
 from pyrqlite.types import Value
 
 _MOST_PLACEHOLDERS = 32766
@@ -72,7 +72,6 @@ class UnkeyedInsert:
         return found if self.order is None else [found[number - 1] for number in self.order]
 
 
-@cached_by_schema
 def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None:
     """Return how to give keys to the rows of an INSERT or REPLACE.
 
@@ -197,7 +196,6 @@ def _unless_taken(table: str, column: str, key: str) -> str:
     return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
 
 
-@cached
 def with_key(statement: Statement, place: int, key: str) -> Statement:
     """Return an INSERT of one row with this SQL for its key, which is NULL so far."""
     assert isinstance(statement.tree, tree.Insert)
@@ -205,7 +203,7 @@ def with_key(statement: Statement, place: int, key: str) -> Statement:
     cell = row.items[place]
     if cell.has(tree.Parameter):  # it has to stay, or later ones may get other numbers
         key = f"coalesce({key}, {statement.text_of(cell)})"
-    return parse_once(splice(statement.text, [Edit(cell.start, cell.stop, key)]))
+    return statement.variant(splice(statement.text, [Edit(cell.start, cell.stop, key)]))
 
 
 def next_key(table: Table) -> str:

@@ -6,23 +6,31 @@ one node. GLOB does the same with other signs:
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, StatementKind, cached, parse
+from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite.errors import NotSupportedError
 
 # The signs of GLOB lose their meaning, then those of LIKE become signs of GLOB.
 _SIGNS = [("[", "[[]"), ("*", "[*]"), ("?", "[?]"), ("%", "*"), ("_", "?")]
 
 
-@cached
 def with_case_sensitive_like(statement: Statement) -> Statement:
     """Return the statement with GLOB in place of each LIKE."""
+    return _rewrite_cached(statement) if statement.recurs else _rewrite(statement)
+
+
+def _rewrite(statement: Statement) -> Statement:
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
         return statement
     edits = [edit for node in statement.tree.walk(tree.Node) for edit in _edits(node)]
     return parse(splice(statement.text, edits)) if edits else statement
+
+
+_rewrite_cached = lru_cache(maxsize=1024)(_rewrite)
 
 
 def _edits(node: tree.Node) -> list[Edit]:

@@ -4,11 +4,10 @@ TEMP objects. Other PRAGMAs read, or write into the database."""
 from __future__ import annotations
 
 import enum
-from itertools import pairwise
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
-from pyrqlite._sql.statement import Statement, StatementKind, cached
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
 
@@ -74,7 +73,6 @@ _SHARED = words(
 )
 # Settings that the driver can take care of for one connection.
 _OWN = words("case_sensitive_like legacy_alter_table query_only recursive_triggers")
-_TEMPORARY = {("create", "temp"), ("create", "temporary"), ("temp", ".")}
 _SHOWN = {"on": "1", "yes": "1", "true": "1", "off": "0", "no": "0", "false": "0", "utf8": "utf-8"}
 
 
@@ -160,7 +158,6 @@ def sees_writes(statement: Statement) -> bool:
     return pragma_name(statement) in _SEEING_WRITES
 
 
-@cached
 def refuse(statement: Statement) -> None:
     """Raise NotSupportedError, with what to do instead, for what changes only one connection."""
     if statement.kind is StatementKind.ATTACHMENT:
@@ -168,7 +165,7 @@ def refuse(statement: Statement) -> None:
             "ATTACH and DETACH change one connection of a node, and rqlite has one database: "
             "use a cluster of its own for each database"
         )
-    if _is_temporary(statement):
+    if statement.is_temporary:
         raise NotSupportedError(
             "TEMP objects belong to one connection, and are gone when a node restarts: use an ordinary "
             "table, or keep the data in the program"
@@ -185,19 +182,3 @@ def refuse(statement: Statement) -> None:
             f"PRAGMA {name} cannot be set over rqlite: it would change one of the server's connections, on one "
             "node, until that is closed. Use rqlited's flags for settings that shall last."
         )
-
-
-def _is_temporary(statement: Statement) -> bool:
-    """Return whether the statement makes, changes or copies something of the TEMP database."""
-    if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
-        return False
-    if "temp" not in statement.text.lower():  # it saves a walk through a long VALUES
-        return False
-    match statement.tree:
-        case tree.Create(is_temporary=True):
-            return True
-        case tree.Unknown():  # `temp.x` may be a column, but nothing says so
-            names = [fold(token.name) for token in statement.tokens]
-            return not _TEMPORARY.isdisjoint(pairwise(names))
-    schemas = (name.schema for name in statement.tree.walk(tree.ObjectName))
-    return any(schema is not None and schema.folded == "temp" for schema in schemas)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, wraps
+from functools import cached_property, lru_cache
 from itertools import pairwise
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from operator import call
+from typing import Any, TypeVar
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
@@ -15,7 +16,6 @@ from pyrqlite._sql.grammar.statements import parse_default, parse_definition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement
 
-P = ParamSpec("P")
 T = TypeVar("T")
 N = TypeVar("N", bound=tree.Node)
 
@@ -36,7 +36,7 @@ SCHEMA_QUERIES: tuple[str, ...] = (
 # What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
 INTERNAL_PREFIX = "_pyrqlite_"
 ROWID_NAMES = ("rowid", "_rowid_", "oid")
-_MOST_MEMOS = 4096
+_MOST_PLANS = 2048
 _AFFINITIES = (
     (("INT",), "INTEGER"),
     (("CHAR", "CLOB", "TEXT"), "TEXT"),
@@ -403,8 +403,7 @@ class Schema:
 
     `version` is SQLite's schema cookie, which nodes may count differently; `answers` are the texts from
     which all this was read. Schemas are equal only if they are the same object, so that they can
-    be keys of caches. `memo` caches what follows from texts and this schema, `derived` what follows from the
-    schema alone.
+    be keys of caches.
     """
 
     version: int
@@ -414,8 +413,17 @@ class Schema:
     triggers: Mapping[str, Sequence[Trigger]]
     tracked: frozenset[str] = frozenset()
     answers: tuple[str, ...] = field(default=(), repr=False)
-    memo: dict[Any, Any] = field(default_factory=dict, repr=False)
-    derived: dict[Any, Any] = field(default_factory=dict, repr=False)
+    # Views and virtual tables with their columns, once the server has told these; None if broken.
+    described: dict[View | Table, Table | None] = field(default_factory=dict, repr=False)
+
+    @cached_property
+    def keep(self) -> Callable[..., Any]:
+        """`keep(function, *arguments)` calls a pure function through a cache that dies with this schema."""
+        return lru_cache(_MOST_PLANS)(call)
+
+    def drop_plans(self) -> None:
+        """Free what `keep` holds. It refers to the schema, so it would wait for the garbage collector."""
+        vars(self).pop("keep", None)
 
     def table(self, name: str) -> Table | None:
         """Return the table of this name, in any case."""
@@ -470,26 +478,6 @@ def written_table(statement: Statement, schema: Schema | None) -> Table | None:
     if schema is None or not isinstance(statement.tree, tree.Write):
         return None
     return schema.tables.get(statement.tree.target.name.folded)
-
-
-def cached_by_schema(
-    function: Callable[Concatenate[Statement, Schema, P], T],
-) -> Callable[Concatenate[Statement, Schema, P], T]:
-    """Cache what a function returns for a statement and a schema, which determine its other arguments."""
-
-    @wraps(function)
-    def wrapper(statement: Statement, schema: Schema, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        key, memo = (function, statement.text), schema.memo
-        try:
-            return memo[key]  # type: ignore[no-any-return]
-        except KeyError:  # another thread may empty the memo at any time
-            value = function(statement, schema, *args, **kwargs)
-            if len(memo) >= _MOST_MEMOS:
-                memo.clear()
-            memo[key] = value
-            return value
-
-    return wrapper
 
 
 def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> Schema:

@@ -6,22 +6,20 @@ All but the tree is read from the tokens, so it is also known if the grammar doe
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
-from functools import cached_property, lru_cache, wraps
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
 from itertools import pairwise
-from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.statements import parse_tokens
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Placeholders, apply_templates, bind
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite._sql.tree import Node
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class StatementKind(enum.Enum):
@@ -54,6 +52,7 @@ _KINDS = {
 # The results of these functions depend on what a connection has done before.
 STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
 _BEFORE_TRIGGER = ("EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY")
+_TEMPORARY = {("create", "temp"), ("create", "temporary"), ("temp", ".")}
 # Longer texts (a VALUES of thousands of rows) are parsed anew: they seldom come back, and would fill the cache.
 _CACHED_LENGTH = 16_384
 
@@ -70,13 +69,22 @@ class Statement:
     without_returning: str  # the text before the RETURNING of a write; else all of it
     locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
     is_stateless: bool = False  # a query without that and without STATE_FUNCTIONS
-    memo: dict[Any, Any] = field(default_factory=dict, repr=False)
+    recurs: bool = False  # the text is likely to come back, so its plan is worth keeping
 
     @cached_property
     def tree(self) -> Node:
         """Its syntax tree, with spans in `text`; `tree.Unknown` if the grammar does not know it."""
         numbers = {each.start: each.number for each in self.placeholders.all}
         return parse_tokens(self.text, self.tokens, numbers)
+
+    @cached_property
+    def is_temporary(self) -> bool:
+        """Whether it makes, changes or copies something of the TEMP database."""
+        return _is_temporary(self)
+
+    def variant(self, text: str) -> Statement:
+        """Parse a text that is made of this one, and comes back if this one does."""
+        return parse(text) if self.recurs else parse_once(text)
 
     def text_of(self, node: Node) -> str:
         """Return a node of the tree as it was written."""
@@ -88,7 +96,7 @@ class Statement:
         if not bound.templates:
             return Query(self, self, bound.values)
         text = apply_templates(self.text, self.placeholders, bound.templates)
-        return Query(self, parse_once(text), bound.values)
+        return Query(self, self.variant(text), bound.values)
 
     @property
     def has_returning(self) -> bool:
@@ -116,23 +124,6 @@ class Query:
     original: Statement
     statement: Statement
     values: Sequence[Value]
-
-
-def cached(
-    function: Callable[Concatenate[Statement, P], T],
-) -> Callable[Concatenate[Statement, P], T]:
-    """Cache what a function returns for a statement as long as the statement itself is cached."""
-
-    @wraps(function)
-    def wrapper(statement: Statement, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        key: object = (function, args, tuple(kwargs.items())) if args or kwargs else function
-        try:
-            return statement.memo[key]  # type: ignore[no-any-return]
-        except KeyError:
-            value = statement.memo[key] = function(statement, *args, **kwargs)
-            return value
-
-    return wrapper
 
 
 def parse(sql: str) -> Statement:
@@ -164,6 +155,10 @@ def _check_text(sql: str) -> None:
 
 def parse_once(sql: str) -> Statement:
     """Do the same as `parse`, for a text that will not come back."""
+    return _parse(sql, recurs=False)
+
+
+def _parse(sql: str, recurs: bool = True) -> Statement:
     _check_text(sql)
     statements = _statements(sql)
     if len(statements) > 1:
@@ -192,10 +187,10 @@ def parse_once(sql: str) -> Statement:
     placeholders = Placeholders(
         (token.start, token.text) for token in tokens if token.kind is parameter
     )
-    return Statement(text, tokens, verb, kind, placeholders, head, locks, is_stateless)
+    return Statement(text, tokens, verb, kind, placeholders, head, locks, is_stateless, recurs)
 
 
-_parse_cached = lru_cache(maxsize=1024)(parse_once)
+_parse_cached = lru_cache(maxsize=1024)(_parse)
 
 
 def _called(tokens: Sequence[Token]) -> Iterator[str]:
@@ -255,3 +250,19 @@ def _verb(tokens: Sequence[Token]) -> str:
         if depth == 0 and token.text == ")" and following.keyword in _KINDS:
             return following.keyword
     return ""
+
+
+def _is_temporary(statement: Statement) -> bool:
+    """Return whether the statement makes, changes or copies something of the TEMP database."""
+    if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
+        return False
+    if "temp" not in statement.text.lower():  # it saves a walk through a long VALUES
+        return False
+    match statement.tree:
+        case tree.Create(is_temporary=True):
+            return True
+        case tree.Unknown():  # `temp.x` may be a column, but nothing says so
+            names = [fold(token.name) for token in statement.tokens]
+            return not _TEMPORARY.isdisjoint(pairwise(names))
+    schemas = (name.schema for name in statement.tree.walk(tree.ObjectName))
+    return any(schema is not None and schema.folded == "temp" for schema in schemas)

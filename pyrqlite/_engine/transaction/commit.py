@@ -18,7 +18,6 @@ from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._plan.regions import SCHEMA
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result
-from pyrqlite._sql.statement import StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError, ProgrammingError, SerializationError
 
@@ -113,7 +112,7 @@ class Commit:
         """
         session, history = self._session, self._history
         timeout = session.options.timeout
-        begins_with_write = parse(history.writes[0].statement).kind is StatementKind.WRITE
+        begins_with_write = history.writes[0].is_dml
         has_hold = False
         try:
             for attempt in range(_MOST_ATTEMPTS):

@@ -9,7 +9,8 @@ from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.write import write_in
-from pyrqlite._sql import tree
+from pyrqlite._plan.plan import WritePlan, plan
+from pyrqlite._plan.syntax import ignores_schema
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -39,13 +40,15 @@ def execute_in(
         kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
     )
     if kind is StatementKind.READ or is_plain:
-        prepared = yield from prepare(session, statement, rows, options, schema, constant=True)
+        prepared = prepare(session, plan(statement, schema), rows, options, constant=True)
         show = read_plain_in if is_plain else read_in
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
     earlier_writes = len(transaction.history.writes)
-    outcome = yield from write_in(session, transaction, statement, rows, options, schema)
+    outcome = yield from write_in(
+        session, transaction, WritePlan.of(statement, schema), rows, options
+    )
     _note_told(transaction, earlier_writes, outcome)
     return outcome
 
@@ -78,7 +81,7 @@ def _schema(
 ) -> Flow[Schema | None]:
     """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
     if transaction.history.changes_schema and not (
-        _ignores_schema(statement)
+        ignores_schema(statement)
         or (transaction.copy is not None and transaction.copy.knows(statement))
     ):
         return (yield from transaction.own_schema())
@@ -89,10 +92,3 @@ def _schema(
     if schema is not None:
         transaction.history.note_schema(schema, session.database.schema_cache.time_of(schema))
     return schema
-
-
-def _ignores_schema(statement: Statement) -> bool:
-    """Return whether no table matters to the statement: it is a PRAGMA, or DDL that copies no rows."""
-    if statement.kind is StatementKind.DEFINITION:
-        return not isinstance(statement.tree, tree.CreateTableAs | tree.Unknown)
-    return statement.kind is StatementKind.PRAGMA

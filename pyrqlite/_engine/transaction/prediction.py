@@ -5,10 +5,10 @@ Only success is predicted. If that is not certain, the write goes into a dry run
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import product
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._plan.clauses import (
     Cells,
@@ -26,7 +26,7 @@ from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import Column, Index, Schema, Table, cached_by_schema, written_table
+from pyrqlite._sql.schema import Column, Index, Schema, Table, written_table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.types import Value
@@ -96,7 +96,7 @@ class OwnRows:
         rows: Sequence[Sequence[Any]],
     ) -> None:
         """Note the keys of the rows that a query has found: an UPDATE by one of them finds its row."""
-        found = _key_in(statement, schema)
+        found = _kept(_key_in, statement, schema)
         if found is not None and rows:
             table, key = found
             for row in rows[:_MOST_SEEN]:
@@ -131,7 +131,7 @@ def predict(
     `is_reserved` says that the keys of new rows are reserved; `is_changed` that the transaction's own writes may
     have changed which rows the statement finds.
     """
-    target = _target(statement, schema)
+    target = _kept(_target, statement, schema)
     if target is None or target.name in own.unknown or EVERYTHING in own.unknown:
         return None
     work = _Predictor(statement, values, schema, target, own)
@@ -152,7 +152,6 @@ class _Target(NamedTuple):
     returned: int = 0  # the columns of RETURNING, each of which is the key
 
 
-@cached_by_schema
 def _target(statement: Statement, schema: Schema) -> _Target | None:
     """Return what a write changes; None if it cannot be predicted for any values."""
     table = written_table(statement, schema)
@@ -218,7 +217,7 @@ def predict_many(
         for index in range(len(rows[0]))
     ]
     found = predict(statement, values, schema, own, is_reserved=True, is_changed=False)
-    target = _target(statement, schema)
+    target = _kept(_target, statement, schema)
     if found is None or found.effect is None or found.effect.unique or target is None:
         return None
     for cells, column in product(target.rows, target.table.insertable):
@@ -262,11 +261,10 @@ def is_certain(statement: Statement, schema: Schema | None, *, has_own_keys: boo
     insert = statement.tree
     if schema is None or not isinstance(insert, tree.Insert):
         return False
-    table = _table_of_certain_rows(statement, schema)
+    table = _kept(_table_of_certain_rows, statement, schema)
     return table is not None and (has_own_keys or insert.has_update or table.rowid_column is None)
 
 
-@cached_by_schema
 def _table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
     """Return the table of an INSERT whose result is certain but for new keys; None for other statements."""
     insert, table = statement.tree, written_table(statement, schema)
@@ -286,7 +284,6 @@ def _table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None
     return None if insert.query or may_skip_rows or shows_other_rows else table
 
 
-@cached_by_schema
 def _key_in(statement: Statement, schema: Schema) -> tuple[str, int | Operand] | None:
     """Return the only table that a query reads, and where the keys of its rows are.
 
@@ -505,3 +502,11 @@ def _folded(column: Column | None, value: Value) -> Value:
         raise _UncertainError
     # NOCASE looks at nothing that follows a NUL.
     return value.upper().partition("\0")[0].rstrip(" ") if isinstance(value, str) else value
+
+
+T = TypeVar("T")
+
+
+def _kept(find: Callable[[Statement, Schema], T], statement: Statement, schema: Schema) -> T:
+    found: T = schema.keep(find, statement, schema) if statement.recurs else find(statement, schema)
+    return found

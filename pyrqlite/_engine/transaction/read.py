@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple
 
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
@@ -17,15 +16,13 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, ObservedRows
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of
-from pyrqlite._plan.columns import HEX, with_long_reals
-from pyrqlite._plan.determinism.calls import calls_in
-from pyrqlite._plan.packed_read import columns_query, unpack_columns
+from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
+from pyrqlite._plan.packed_read import unpack_columns
+from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, Region
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
-from pyrqlite._sql.statement import Query, Statement, cached
+from pyrqlite._sql.statement import Query
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError
 
@@ -44,7 +41,7 @@ class _Read:
         self._session, self._transaction, self._prepared = session, transaction, prepared
         self._history = transaction.history
         self._query = Query(prepared.original, prepared.statement, prepared.values)
-        self._find_access = partial(access_of, prepared.completed, prepared.given)
+        self._find_access = partial(prepared.completed.access_for, prepared.given)
         self._access = self._find_access(prepared.schema)
         # The query for the keys of the rows that it meets, if its condition does not name them.
         self._key_items = [] if self._access.keys is None else [self._access.keys]
@@ -115,7 +112,7 @@ class _Read:
     def _record(self, outcome: Outcome, snapshot: Snapshot, is_changed: bool) -> None:
         database, history, prepared = self._session.database, self._history, self._prepared
         long_reals = not database.capabilities.has_exact_json_reals
-        again = _repetition(prepared.statement, len(outcome.columns or ()), long_reals)
+        plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
         observation = Observation(
             prepared.original.text,
             self._find_access,
@@ -123,11 +120,11 @@ class _Read:
             keys=snapshot.results[1].values if self._key_items else (),
             time=database.clock.read(snapshot.results[0]),
             rows=outcome.rows,
-            items=[*self._key_items, item(again.text, prepared.values)],
-            read=again.read,
+            items=[*self._key_items, item(plan.repetition(width, long_reals), prepared.values)],
+            read=partial(_repeated_rows, width),
             after=history.items if is_changed else None,
-            is_ordered=again.is_ordered,
-            is_random=again.is_random,
+            is_ordered=plan.is_ordered,
+            is_random=plan.calls.is_random,
             times=snapshot.times,
         )
         history.add_read(observation)
@@ -169,30 +166,8 @@ def _check_version(session: Session, clock: Result) -> None:
         cache.expire()
 
 
-class _Repetition(NamedTuple):
-    """The query that returns the same rows again, whatever they contain, and how to read and compare them."""
-
-    text: str
-    read: Callable[[Sequence[Result]], ObservedRows]
-    is_ordered: bool
-    is_random: bool
-
-
-@cached
-def _repetition(statement: Statement, width: int, long_reals: bool) -> _Repetition:
-    def unpack(results: Sequence[Result]) -> ObservedRows:
-        return unpack_columns(results[-1].check().values[0], [("", "")] * width)
-
-    is_random = calls_in(statement).is_random
-    is_ordered = _promises_order(statement) and not is_random
-    packing = with_long_reals(HEX) if long_reals else HEX
-    return _Repetition(columns_query(statement, (packing,) * width), unpack, is_ordered, is_random)
-
-
-def _promises_order(statement: Statement) -> bool:
-    """Return whether the program may rely on the order of the rows. Of unknown syntax that is assumed."""
-    query = statement.tree
-    return not isinstance(query, tree.Query) or bool(query.order)
+def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:
+    return unpack_columns(results[-1].check().values[0], [("", "")] * width)
 
 
 def read_plain_in(

@@ -149,6 +149,8 @@ class Write:
     is_certain: bool = False
     # The schema after DDL, if it is known.
     schema_after: Schema | None = None
+    # It is an INSERT, REPLACE, UPDATE or DELETE.
+    is_dml: bool = False
     # Of the row (rowcount, lastrowid), then the rows of RETURNING; None in a pipeline.
     told: Digest | None = None
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import pairwise
 
 from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken, give_keys
@@ -19,15 +18,13 @@ from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._plan.access import access_of
+from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import EVERYTHING
-from pyrqlite._plan.returning import makes_key, makes_rowid, pack_returning
-from pyrqlite._plan.row_keys import unkeyed_insert
+from pyrqlite._plan.returning import makes_key, makes_rowid
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.schema import SCHEMA_QUERIES
+from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
 
@@ -35,17 +32,16 @@ from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
 def write_in(
     session: Session,
     transaction: Transaction,
-    statement: Statement,
+    plan: WritePlan,
     rows: Rows,
     options: CallOptions,
-    schema: Schema | None,
 ) -> Flow[Outcome]:
     """Add a write to the transaction, and return its result. It is run once for each of the `rows`.
 
     If the statement fails, or changes fewer rows than expected, perhaps another client has changed what the
     transaction has read. Then this conflict is the error that the application has to know of.
     """
-    if _resolution(statement) == "FAIL":
+    if plan.resolution == "FAIL":
         raise NotSupportedError(
             "OR FAIL keeps what was done before the failure, which no commit can repeat: use OR ABORT, or an "
             "autocommit connection"
@@ -53,11 +49,9 @@ def write_in(
     if not rows:
         return Outcome(rowcount=0)
     while True:
-        keyed = yield from _give_keys(session, transaction, statement, rows, schema)
+        keyed = yield from _give_keys(session, transaction, plan, rows)
         try:
-            outcome = yield from _attempt(
-                session, transaction, statement.text, keyed, options, schema
-            )
+            outcome = yield from _attempt(session, transaction, plan.statement.text, keyed, options)
             break
         except KeyTakenError:
             session.database.row_keys.clear()
@@ -75,16 +69,15 @@ def _attempt(
     original: str,
     keyed: KeyedRows,
     options: CallOptions,
-    schema: Schema | None,
 ) -> Flow[Outcome]:
     """Add a write by the cheapest way to its result: the local copy, a prediction, or a dry run."""
-    statement = keyed.statement
-    prepared = yield from prepare(session, statement, keyed.rows, options, schema, constant=True)
+    statement, schema = keyed.plan.statement, keyed.plan.schema
+    prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
     if prepared.is_single and not (session.is_pipelined or session.has_conflicted):
         outcome = _run_in_copy(session, transaction, prepared)
         if outcome is not None:
             return outcome
-    find_access = partial(access_of, prepared.completed, prepared.given)
+    find_access = partial(prepared.completed.access_for, prepared.given)
     write = Write(
         original,
         (),
@@ -92,6 +85,7 @@ def _attempt(
         find_access(schema),
         is_observed=not session.is_pipelined,
         changes_schema=statement.kind is StatementKind.DEFINITION,
+        is_dml=statement.kind is StatementKind.WRITE,
         own_key=keyed.column,
         # Of many rows no key is shown, so it does not matter who makes them.
         is_certain=is_certain(
@@ -141,6 +135,7 @@ def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared)
             access,
             is_observed=True,
             changes_schema=changes_schema,
+            is_dml=statement.kind is StatementKind.WRITE,
             is_certain=True,
         ),
         is_copied=True,
@@ -150,42 +145,23 @@ def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared)
     return outcome
 
 
-def _resolution(statement: Statement) -> str:
-    """Return the word after INSERT OR, or UPDATE OR; empty if there is none."""
-    match statement.tree:
-        case tree.Insert(resolution=resolution) | tree.Update(resolution=resolution):
-            return resolution
-        case tree.Unknown(names=names) if statement.kind is StatementKind.WRITE:
-            words = (name.text.upper() for name in names if not name.quote)
-            return next(
-                (
-                    word
-                    for before, word in pairwise(words)
-                    if before == "OR" and word in ("FAIL", "ROLLBACK")
-                ),
-                "",
-            )
-    return ""
-
-
 def _give_keys(
     session: Session,
     transaction: Transaction,
-    statement: Statement,
+    plan: WritePlan,
     rows: Rows,
-    schema: Schema | None,
 ) -> Flow[KeyedRows]:
     """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
-    unchanged = KeyedRows(statement, rows)
-    if schema is None or session.is_pipelined or transaction.history.changes_schema:
+    unchanged = KeyedRows(plan, rows)
+    if session.is_pipelined or transaction.history.changes_schema:
         return unchanged
-    insert = unkeyed_insert(statement, schema)
+    insert = plan.keys
     if insert is None or not transaction.history.own.unknown_keys.isdisjoint(
         {fold(insert.table.name), "sqlite_sequence", EVERYTHING}
     ):
         return unchanged
     after = transaction.history.own.largest.get(fold(insert.table.name), 0)
-    return (yield from give_keys(session, insert, rows, after)) or unchanged
+    return (yield from give_keys(session, plan, rows, after)) or unchanged
 
 
 # Predictions
@@ -225,7 +201,7 @@ def _predict_write(
     keys = prediction.effect.keys if prediction.effect is not None else ()
     outcome = Outcome(rowcount=count, lastrowid=keys[-1] if keys else None)
     if prediction.returned is not None:
-        packed = pack_returning(statement, schema)
+        packed = WritePlan.of(statement, schema).returning
         outcome.columns, outcome.rows = list(packed.columns), prediction.returned
     session.state.note(outcome)
     return outcome
@@ -273,8 +249,7 @@ def _run_write(
     statement, schema = prepared.statement, prepared.schema
     batch = yield from make_batch(session, prepared, options)
     write.items = batch.items
-    node = prepared.completed.tree
-    is_copy = isinstance(node, tree.Insert) and node.query is not None and not batch.returns_rows
+    is_copy = keyed.plan.copies_rows and not batch.returns_rows
     has_primary_key = makes_key(statement, schema)
 
     def read_result(results: Sequence[Result]) -> Outcome:
@@ -286,7 +261,7 @@ def _run_write(
     try:
         outcome = yield from _run(session, transaction, write, read_result, keyed)
     except IntegrityError:
-        if _resolution(statement) == "ROLLBACK":
+        if keyed.plan.resolution == "ROLLBACK":
             rollback(session)
             yield from release_locks(session)
         raise
@@ -311,7 +286,7 @@ def _run(
     """
     if not write.is_observed:
         session.state.changes = None
-        if makes_rowid(keyed.statement, session.database.schema_cache.schema):
+        if makes_rowid(keyed.plan.statement, session.database.schema_cache.schema):
             session.state.last_insert_rowid = None
         return Outcome()
     after, count = transaction.history.items, len(write.items)

@@ -17,7 +17,7 @@ from pyrqlite._sql.functions import (
 )
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.splice import Edit
-from pyrqlite._sql.statement import Statement, StatementKind, cached
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import DatabaseError, InvalidStatementError, NotSupportedError
 
 
@@ -37,7 +37,6 @@ class Calls:
 _NONE = Calls()
 
 
-@cached
 def calls_in(statement: Statement) -> Calls:
     """Return the calls in a statement; none if it only defines what is evaluated later.
 

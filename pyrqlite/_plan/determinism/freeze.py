@@ -79,21 +79,24 @@ def freeze(
     statement: Statement,
     rows: Sequence[Sequence[Value]],
     context: Context,
-    original: Statement | None = None,
+    original: tuple[Statement, Calls] | None = None,
+    calls: Calls | None = None,
 ) -> Frozen:
     """Return a statement and its rows of values, with constants in place of calls. All rows share one time.
 
-    `statement` has been through `plan_constants`, and `original` is what the user wrote: only a DEFAULT may use the
-    time zone of a node. Raises NotSupportedError for what cannot be made constant.
+    `statement` has been through `plan_constants`, and `original` is what the user wrote, with its calls: only a
+    DEFAULT may use the time zone of a node. `calls` are those of `statement`, if they are known.
+
+    Raises NotSupportedError for what cannot be made constant.
     """
-    calls = calls_in(statement)
+    calls = calls or calls_in(statement)
     if not calls.all:
         return Frozen(statement.text, rows)
-    edits = _known_constants(statement, context)
+    edits = _known_constants(statement, calls, context)
     frozen = [list(values) for values in rows]
     if statement.kind is not StatementKind.READ:
         for values in rows:
-            _refuse_zones(original or statement, values)
+            _refuse_zones(*(original or (statement, calls)), values)
         edits += _freeze_randoms(statement, calls, frozen, context)
     edits += _freeze_bound_clocks(statement, calls, frozen, context)
     return Frozen(splice(statement.text, edits + keep_names(calls.unnamed, edits)), frozen)
@@ -133,9 +136,9 @@ def _freeze_bound_clocks(
     return edits
 
 
-def _known_constants(statement: Statement, context: Context) -> list[Edit]:
+def _known_constants(statement: Statement, calls: Calls, context: Context) -> list[Edit]:
     """Replace the clocks that the text shows, and the state of the connection."""
-    calls, edits = calls_in(statement), []
+    edits = []
     for call in calls.all:
         if call.function in _CURRENT:
             edits.append(_replace(call, f"'{context.time[_CURRENT[call.function]]}'"))
@@ -252,8 +255,8 @@ def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema |
             )
 
 
-def _refuse_zones(statement: Statement, values: Sequence[Value]) -> None:
-    for call in calls_in(statement).all:
+def _refuse_zones(statement: Statement, calls: Calls, values: Sequence[Value]) -> None:
+    for call in calls.all:
         for modifier in modifiers_of(call):
             if known_meaning(modifier, values) is Meaning.ZONE:
                 raise NotSupportedError(

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyrqlite._plan.determinism.calls import calls_in
 from pyrqlite._plan.determinism.defaults import complete
 from pyrqlite._plan.determinism.freeze import Context, Frozen, freeze
 from pyrqlite._sql import tree
@@ -56,7 +57,12 @@ TABLES = ("stamped", "lenient", "zoned", "steady", "filled")
 def prepared(sql: str, *values: Value, now: datetime = NOON) -> Frozen:
     statement = parse(sql)
     random_bytes = random.Random(3).randbytes
-    return freeze(complete(statement, SCHEMA), [values], Context(now, random_bytes), statement)
+    return freeze(
+        complete(statement, SCHEMA),
+        [values],
+        Context(now, random_bytes),
+        (statement, calls_in(statement)),
+    )
 
 
 def outcome(milliseconds: int, sql: str, values: Sequence[Value]) -> object:

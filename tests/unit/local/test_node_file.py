@@ -18,8 +18,9 @@ from pyrqlite import InterfaceError
 from pyrqlite._engine.local import node_file
 from pyrqlite._engine.local.node_file import FileRows, Known, NodeFile
 from pyrqlite._engine.transaction import versions
-from pyrqlite._plan.access import UNKNOWN, access_of
+from pyrqlite._plan.access import UNKNOWN
 from pyrqlite._plan.driver_tables import VERSIONS, create
+from pyrqlite._plan.plan import access_of
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, parse

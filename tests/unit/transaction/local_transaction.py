@@ -13,7 +13,8 @@ from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.prediction import Prediction, effect_of, predict
 from pyrqlite._engine.transaction.steps import Observation, Write
-from pyrqlite._plan.access import Access, access_of
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.row_keys import reservation, unkeyed_insert
 from pyrqlite._protocol.messages import item
 from pyrqlite._sql.identifiers import fold

@@ -12,7 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan import access, regions
-from pyrqlite._plan.access import DEFINITION, MOST_KEYS, UNKNOWN, Access, access_of
+from pyrqlite._plan.access import DEFINITION, MOST_KEYS, UNKNOWN, Access
+from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value

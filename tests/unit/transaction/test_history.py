@@ -14,7 +14,8 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Digest, Observation, Write
-from pyrqlite._plan.access import Access, access_of
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._engine.transaction.local_copy import LocalCopy
-from pyrqlite._plan.access import access_of
+from pyrqlite._plan.plan import access_of
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import parse
 from tests.properties import examples

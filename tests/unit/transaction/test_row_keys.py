@@ -6,8 +6,6 @@ import os
 import sqlite3
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from dataclasses import replace
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -244,19 +242,3 @@ class TestRanges:
             os._exit(0 if ranges.take(self.TABLE, 1, 0) is None else 1)
         assert os.waitpid(child, 0)[1] == 0
         assert ranges.take(self.TABLE, 1, 0) == 5
-
-
-class _EmptiedMemo(dict[Any, Any]):
-    """A memo that another thread empties after each look whether it has a key."""
-
-    def __contains__(self, key: object) -> bool:
-        found = super().__contains__(key)
-        self.clear()
-        return found
-
-
-def test_another_thread_may_empty_the_memo() -> None:
-    schema = replace(Database(T).schema, memo=_EmptiedMemo())
-    statement = parse("INSERT INTO t(x) VALUES (1)")
-    assert unkeyed_insert(statement, schema) is not None
-    assert unkeyed_insert(statement, schema) is not None

@@ -1,0 +1,189 @@
+"""The plan of a statement: all that follows from its text and a schema, for any values.
+
+A plan sends nothing. Each part is computed when it is first used. A schema keeps the plans of texts that recur.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cached_property, lru_cache, partial
+from typing import Self
+
+from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
+from pyrqlite._plan.bulk_insert import is_packable
+from pyrqlite._plan.columns import (
+    HEX,
+    ResultColumns,
+    count_columns,
+    known_columns,
+    shows_columns,
+    with_long_reals,
+)
+from pyrqlite._plan.determinism.calls import Calls, calls_in
+from pyrqlite._plan.determinism.constants import Constants, plan_constants
+from pyrqlite._plan.packed_read import PackedRead, columns_query
+from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
+from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
+from pyrqlite._plan.syntax import promises_order, resolution
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Query, Statement, StatementKind
+from pyrqlite.types import Value
+
+# It keeps the plans that are made without a schema.
+_NO_SCHEMA = Schema(0, False, {}, {}, {})
+_MOST_FORMS = 8  # of one statement; it usually has one
+
+
+def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
+    """Return the plan of a statement. All but SELECT and VALUES count as writes."""
+    if statement.kind is StatementKind.READ:
+        return ReadPlan.of(statement, schema)
+    return WritePlan.of(statement, schema)
+
+
+def access_of(
+    statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
+) -> Access:
+    """Return the access of a statement that runs once for each row of values."""
+    return bind_access(statement, plan(statement, schema).access, rows)
+
+
+@dataclass(eq=False)
+class Plan:
+    """The parts that reads and writes have in common."""
+
+    statement: Statement
+    schema: Schema | None  # None if it is not known
+
+    @classmethod
+    def of(cls, statement: Statement, schema: Schema | None) -> Self:
+        """Return the plan of a statement whose kind is known."""
+        if not statement.recurs:
+            return cls(statement, schema)
+        kept: Self = (schema or _NO_SCHEMA).keep(cls, statement, schema)
+        return kept
+
+    def variant(self, statement: Statement) -> Self:
+        """Return the plan of a text that the driver has made of this one."""
+        return self if statement is self.statement else self.of(statement, self.schema)
+
+    @cached_property
+    def calls(self) -> Calls:
+        """The calls of clocks, random numbers and counts in its own text."""
+        return calls_in(self.statement)
+
+    @cached_property
+    def constants(self) -> Constants:
+        """How it becomes the same on every node. Raises NotSupportedError if it cannot."""
+        return plan_constants(self.statement, self.schema)
+
+    @cached_property
+    def completed(self) -> Self | None:
+        """The plan with the DEFAULTs and tests of `constants`; None if it needs none."""
+        statement = self.constants.statement
+        return None if statement is self.statement else self.of(statement, self.schema)
+
+    @cached_property
+    def access(self) -> AccessPlan:
+        """The tables that it reads and writes, and how values narrow them to regions."""
+        return plan_access(self.statement, self.schema)
+
+    def access_for(self, rows: Sequence[Sequence[Value]], schema: Schema | None) -> Access:
+        """Return the access for these rows of values, by its own schema or a later one."""
+        current = self if schema is self.schema else self.of(self.statement, schema)
+        return bind_access(self.statement, current.access, rows)
+
+
+class ReadPlan(Plan):
+    """The plan of a SELECT or VALUES."""
+
+    @cached_property
+    def shows_columns(self) -> bool:
+        """Whether `columns` needs a schema."""
+        return shows_columns(self.statement)
+
+    @cached_property
+    def columns(self) -> ResultColumns | None:
+        """Its result columns; None if only the server can tell them."""
+        return known_columns(self.statement, self.schema or _NO_SCHEMA)
+
+    @cached_property
+    def packed(self) -> Callable[[Statement, int | None, bool, bool], PackedRead]:
+        """`packed(sent, width, asks, long_reals)` is the form in which its rows travel.
+
+        `sent` is its text for some values. The server tells the columns if it has told a `width`, or if one `asks`.
+        """
+        return lru_cache(_MOST_FORMS)(partial(_pack, self.statement, self.columns))
+
+    @cached_property
+    def repetition(self) -> Callable[[int, bool], str]:
+        """`repetition(width, long_reals)` is a query for the same rows, whatever they contain by then."""
+        return lru_cache(_MOST_FORMS)(partial(_repeat, self.statement))
+
+    @cached_property
+    def is_ordered(self) -> bool:
+        """Whether a repetition has to return the rows in the same order."""
+        return promises_order(self.statement) and not self.calls.is_random
+
+
+class WritePlan(Plan):
+    """The plan of an INSERT, REPLACE, UPDATE or DELETE, or of another statement that may change something."""
+
+    @cached_property
+    def keys(self) -> UnkeyedInsert | None:
+        """How to give keys to its new rows; None if the driver gives none."""
+        return unkeyed_insert(self.statement, self.schema) if self.schema else None
+
+    @cached_property
+    def with_key(self) -> Callable[[int, str], WritePlan]:
+        """`with_key(place, sql)` is the plan of an INSERT of one row with this SQL for its key."""
+        return lru_cache(_MOST_FORMS)(partial(_with_key, self.statement, self.schema))
+
+    @cached_property
+    def returning(self) -> PackedReturning:
+        """How the rows of its RETURNING travel. A view has to be in `schema.described` before."""
+        return pack_returning(self.statement, self.schema)
+
+    @cached_property
+    def is_packable(self) -> bool:
+        """Whether many rows of values can travel as one JSON text."""
+        return is_packable(self.statement)
+
+    @cached_property
+    def makes_rowid(self) -> bool:
+        """Whether the last rowid that the server reports after it is its own."""
+        return makes_rowid(self.statement, self.schema)
+
+    @cached_property
+    def resolution(self) -> str:
+        """The word after INSERT OR, or UPDATE OR; empty if there is none."""
+        return resolution(self.statement)
+
+    @cached_property
+    def copies_rows(self) -> bool:
+        """Whether it inserts the rows of a query."""
+        node = self.statement.tree
+        return isinstance(node, tree.Insert) and node.query is not None
+
+
+def _pack(
+    original: Statement,
+    known: ResultColumns | None,
+    sent: Statement,
+    width: int | None,
+    asks: bool,
+    long_reals: bool,
+) -> PackedRead:
+    columns = known if width is None and not asks else None
+    query = Query(original, sent, ())
+    return PackedRead(query, columns, width or count_columns(sent), long_reals=long_reals)
+
+
+def _repeat(statement: Statement, width: int, long_reals: bool) -> str:
+    return columns_query(statement, (with_long_reals(HEX) if long_reals else HEX,) * width)
+
+
+def _with_key(statement: Statement, schema: Schema | None, place: int, key: str) -> WritePlan:
+    return WritePlan(with_key(statement, place, key), schema)

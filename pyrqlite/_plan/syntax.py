@@ -1,0 +1,67 @@
+"""Small questions about a statement that its syntax alone answers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from itertools import pairwise
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement, StatementKind
+
+
+def may_insert_into(statement: Statement, tables: Collection[str]) -> bool:
+    """Return whether the statement may insert into a table of these folded names."""
+    match statement.tree:
+        case tree.Insert(target=target):
+            return target.name.folded in tables
+        case tree.Unknown(names=names):
+            return statement.kind is StatementKind.WRITE and any(
+                name.folded in tables for name in names
+            )
+    return False
+
+
+def ends_with_returning(statement: Statement) -> bool:
+    """Return whether RETURNING is the last clause of a write."""
+    node = statement.tree
+    return (
+        isinstance(node, tree.Write)
+        and node.returning is not None
+        and node.returning.stop == node.stop
+    )
+
+
+def begins_with_common_tables(statement: Statement) -> bool:
+    """Return whether the statement begins with WITH."""
+    return isinstance(statement.tree, tree.Write | tree.Query) and statement.tree.with_ is not None
+
+
+def ignores_schema(statement: Statement) -> bool:
+    """Return whether no table matters to the statement: it is a PRAGMA, or DDL that copies no rows."""
+    if statement.kind is StatementKind.DEFINITION:
+        return not isinstance(statement.tree, tree.CreateTableAs | tree.Unknown)
+    return statement.kind is StatementKind.PRAGMA
+
+
+def resolution(statement: Statement) -> str:
+    """Return the word after INSERT OR, or UPDATE OR; empty if there is none."""
+    match statement.tree:
+        case tree.Insert(resolution=resolution) | tree.Update(resolution=resolution):
+            return resolution
+        case tree.Unknown(names=names) if statement.kind is StatementKind.WRITE:
+            words = (name.text.upper() for name in names if not name.quote)
+            return next(
+                (
+                    word
+                    for before, word in pairwise(words)
+                    if before == "OR" and word in ("FAIL", "ROLLBACK")
+                ),
+                "",
+            )
+    return ""
+
+
+def promises_order(statement: Statement) -> bool:
+    """Return whether the program may rely on the order of the rows. Of unknown syntax that is assumed."""
+    query = statement.tree
+    return not isinstance(query, tree.Query) or bool(query.order)
