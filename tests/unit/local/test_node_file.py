@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 import sqlite3
-import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import apsw
 import pytest
 
 from pyrqlite import InterfaceError
@@ -85,7 +85,7 @@ def test_each_read_sees_the_latest_commit(file: NodeFile, node: sqlite3.Connecti
 def test_it_only_reads(file: NodeFile) -> None:
     assert rows(file, BY_KEY, 1)
     assert file._connection is not None
-    with pytest.raises(sqlite3.OperationalError, match="readonly"):
+    with pytest.raises(apsw.ReadOnlyError):
         file._connection.execute("DELETE FROM t")
     assert file._connection.execute("PRAGMA query_only").fetchone() == (1,)
 
@@ -310,10 +310,9 @@ def test_a_real_may_be_compared_as_a_text(file: NodeFile) -> None:
 
 @pytest.mark.filterwarnings("error")
 def test_named_placeholders(file: NodeFile) -> None:
-    for marks in (":a, @b, :a", "?2, ?1", ":2, :1"):
+    for marks in (":a, @b, :a", "?2, ?1", ":2, :1", ":a, @a", "?, ?2"):
         assert rows(file, f"SELECT id FROM u WHERE id IN ({marks})", 1, 3) == [(1,), (3,)]
-    for marks in (":a, @a", "?2", "?, ?2"):
-        assert rows(file, f"SELECT id FROM u WHERE id IN ({marks})", 1, 3) is None
+    assert rows(file, "SELECT id FROM u WHERE id IN (?2)", 1, 3) == [(3,)]
 
 
 def test_a_table_that_arrives_later(
@@ -343,21 +342,17 @@ def test_a_long_read_is_not_tried_again_at_once(
     assert rows(file, BY_KEY, 1)
 
 
-def test_sqlite_calls_no_python_code_during_a_read(
-    file: NodeFile, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The handlers of signals would run there, and sqlite3 drops what they raise."""
-    monkeypatch.setattr(node_file, "_STEPS", 1)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
+def test_ctrl_c_during_a_read_is_not_lost(file: NodeFile) -> None:
+    """The handlers of signals run where SQLite calls Python."""
+
+    def interrupt() -> bool:
+        raise KeyboardInterrupt
+
     assert rows(file, BY_KEY, 1)
     assert file._connection is not None
-    files = set()
-    sys.setprofile(lambda frame, *_: files.add(frame.f_code.co_filename))
-    try:
-        file._connection.execute(BY_KEY, (1,)).fetchall()
-    finally:
-        sys.setprofile(None)
-    assert node_file.__file__ not in files
+    file._connection.set_progress_handler(interrupt, 1, id="signal")
+    with pytest.raises(KeyboardInterrupt):
+        rows(file, BY_KEY, 1)
 
 
 def test_a_link_to_the_file(node: sqlite3.Connection, tmp_path: Path) -> None:
