@@ -10,7 +10,9 @@ Only statements that mean the same in this form are packed. For all others, one 
 from __future__ import annotations
 
 import math
+import struct
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from pyrqlite._plan.row_keys import UnkeyedInsert, with_key
@@ -129,11 +131,7 @@ def _to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, l
     cells = []
     has_blobs = False
     for index, column in enumerate(columns):
-        types = set(map(type, column))
-        if int in types:
-            _check_integers(_of_type(int, column, types))
-        if float in types:
-            _check_reals(_of_type(float, column, types), packs_reals)
+        types = _checked_types(column, packs_reals)
         cell = f"(value->>{index})"
         if bytes in types:
             has_blobs = True
@@ -143,6 +141,24 @@ def _to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, l
             cell = _counting_up(str(column[0]))
         cells.append(cell)
     return dumps(list(zip(*columns, strict=True)) if has_blobs else rows).decode(), cells
+
+
+def _checked_types(column: Sequence[Any], packs_reals: bool) -> set[type]:
+    """Return the types in a column, after checking its numbers."""
+    # Most columns have only texts or only integers. These calls prove it much faster than a look at each value.
+    with suppress(TypeError, struct.error):
+        if type(column[0]) is str:
+            "".join(column)
+            return {str}
+        if type(column[0]) is int:
+            struct.pack(f"{len(column)}q", *column)
+            return {int}
+    types = set(map(type, column))
+    if int in types:
+        _check_integers(_of_type(int, column, types))
+    if float in types:
+        _check_reals(_of_type(float, column, types), packs_reals)
+    return types
 
 
 def _of_type(wanted: type, column: Sequence[Any], types: set[type]) -> Sequence[Any]:
