@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from itertools import groupby
 
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.execute import execute
@@ -17,7 +18,7 @@ from pyrqlite._engine.settings import (
 )
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
-from pyrqlite._engine.write import check_all, send_with_versions
+from pyrqlite._engine.write import change_database, check_all, send_with_versions
 from pyrqlite._plan.access import (
     DEFINITION,
 )
@@ -31,6 +32,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     NotSupportedError,
+    OperationalError,
     ProgrammingError,
 )
 
@@ -39,12 +41,20 @@ def execute_script(session: Session, script: str, options: CallOptions) -> Flow[
     """Run the statements of a script, all or nothing. BEGIN and COMMIT in it have no effect.
 
     An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
-    transaction, and the rest of the script belongs to it.
+    transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
+    before it and what comes after it are applied separately.
     """
     yield from commit_open(session)
     statements = [parse(text) for text in split(script)]
     begin = _open_begin(statements)
-    yield from _apply(session, statements[:begin], options)
+    closed = statements[:begin]
+    _check_allowed(closed)
+    for is_vacuum, part in groupby(closed, lambda statement: statement.verb == "VACUUM"):
+        if is_vacuum:
+            for statement in part:
+                yield from _vacuum(session, statement, options)
+        else:
+            yield from _apply(session, list(part), options)
     for statement in statements[begin:]:
         yield from execute(session, statement.text, None, options)
     return Outcome()
@@ -70,7 +80,6 @@ def _apply(
     for statement in statements:
         if statement.verb in ("BEGIN", "COMMIT", "END"):
             continue
-        _check_allowed(statement)
         if statement.kind is StatementKind.PRAGMA and (
             pragma_kind(statement) is PragmaKind.READ
             or (yield from accept_setting(session, statement, options))
@@ -85,13 +94,25 @@ def _apply(
     return (yield from (flow if only_reads else in_turn(session, flow)))
 
 
-def _check_allowed(statement: Statement) -> None:
-    if statement.placeholders.count:
-        raise ProgrammingError("a script takes no parameters: use execute() for each statement")
-    if statement.kind is StatementKind.CONTROL or statement.verb == "VACUUM":
-        raise NotSupportedError(
-            f"{statement.verb} cannot be part of a script, which is one transaction: execute it alone"
-        )
+def _vacuum(session: Session, statement: Statement, options: CallOptions) -> Flow[None]:
+    refuse(statement)
+    prepared = prepare(session, plan(statement, None), [()], options)
+    yield from in_turn(session, change_database(session, prepared, options))
+
+
+def _check_allowed(statements: Sequence[Statement]) -> None:
+    in_transaction = False
+    for statement in statements:
+        if statement.placeholders.count:
+            raise ProgrammingError("a script takes no parameters: use execute() for each statement")
+        if statement.verb in ("BEGIN", "COMMIT", "END"):
+            in_transaction = statement.verb == "BEGIN"
+        elif statement.verb == "VACUUM" and in_transaction:
+            raise OperationalError("cannot VACUUM from within a transaction")
+        elif statement.kind is StatementKind.CONTROL:
+            raise NotSupportedError(
+                f"{statement.verb} cannot be part of a script, which is one transaction: execute it alone"
+            )
 
 
 def write_script(

@@ -60,6 +60,19 @@ def test_none_commits_as_in_sqlite3(connection: sqlite3.Connection) -> None:
     assert connection.execute("SELECT count(*) FROM t").fetchone() == (1,)
 
 
+def test_vacuum_in_a_script(server: RunningServer) -> None:
+    connection = sqlite3.connect(server.url)
+    connection.executescript("CREATE TABLE made (a); INSERT INTO made VALUES (zeroblob(100000))")
+    connection.executescript("BEGIN; DELETE FROM made; COMMIT; VACUUM; INSERT INTO made VALUES (1)")
+    assert connection.execute("PRAGMA freelist_count").fetchall() == [(0,)]
+    with pytest.raises(sqlite3.OperationalError, match="cannot VACUUM from within"):
+        connection.executescript("BEGIN; DELETE FROM made; VACUUM; COMMIT")
+    with pytest.raises(sqlite3.OperationalError, match="no such table"):
+        connection.executescript("INSERT INTO made VALUES (2); VACUUM; DELETE FROM missing")
+    assert connection.execute("SELECT * FROM made").fetchall() == [(1,), (2,)]
+    connection.close()
+
+
 def test_a_script_is_part_of_the_transaction(server: RunningServer) -> None:
     connection = sqlite3.connect(server.url, autocommit=False)
     connection.executescript("CREATE TABLE made (a); INSERT INTO made VALUES (1)")

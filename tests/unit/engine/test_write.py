@@ -418,7 +418,7 @@ class TestScripts:
             "ROLLBACK",
             "INSERT INTO t(a) VALUES (1); ROLLBACK",
             "SAVEPOINT a",
-            "VACUUM",
+            "DELETE FROM t; VACUUM; ROLLBACK",
             "ATTACH 'x' AS y",
         ],
     )
