@@ -37,6 +37,7 @@ from pyrqlite.types import Value
 RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
 # By the bytes of the letter "a".
 _ENCODINGS = {"61": "utf-8", "6100": "utf-16-le", "0061": "utf-16-be"}
+_OF_COMPOUNDS = frozenset({"UNION", "EXCEPT", "INTERSECT", "VALUES"})
 _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has")
 
 
@@ -206,8 +207,8 @@ def _start_of_compound(query: tree.Node) -> int | None:
     match query:
         case tree.Query(select=None):
             return query.cores[0].start
-        case tree.Unknown() if query.has_keyword("union", "except", "intersect", "values"):
-            return 0
+        case tree.Unknown(keywords=words) if words.keys() & _OF_COMPOUNDS:
+            return min((words[word] for word in ("SELECT", "VALUES") if word in words), default=0)
     return None
 
 

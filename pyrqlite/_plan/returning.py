@@ -27,7 +27,7 @@ from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, written_table
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 
 PREAMBLE = f"DELETE FROM {VERSIONS} WHERE 0 RETURNING 1;"
@@ -111,19 +111,34 @@ def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
 
 def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the last rowid that the server reports after this statement is its own."""
-    insert = statement.tree
-    if not isinstance(insert, tree.Insert) or (insert.upserts and insert.has_update):
-        return False
-    table = written_table(statement, schema)
+    match statement.tree:
+        case tree.Insert() as insert if not (insert.upserts and insert.has_update):
+            name = insert.target.name.folded
+        case tree.Unknown(into=str(into), keywords=words) if "UPDATE" not in words:
+            name = into
+        case _:
+            return False
+    table = _inserted_table(statement, schema)
     if table is None:
-        return schema is None or insert.target.name.folded not in schema.views
+        return statement.kind is StatementKind.WRITE and (
+            schema is None or name not in schema.views
+        )
     return not table.without_rowid
 
 
 def makes_key(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. Others may change with VACUUM."""
-    table = written_table(statement, schema) if isinstance(statement.tree, tree.Insert) else None
+    table = _inserted_table(statement, schema)
     return table is not None and table.rowid_column is not None
+
+
+def _inserted_table(statement: Statement, schema: Schema | None) -> Table | None:
+    match statement.tree:
+        case tree.Insert():
+            return written_table(statement, schema)
+        case tree.Unknown(into=str(name)) if schema and statement.kind is StatementKind.WRITE:
+            return schema.tables.get(name)
+    return None
 
 
 class _Cell(NamedTuple):

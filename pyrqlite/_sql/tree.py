@@ -780,7 +780,5 @@ class Unknown(Node):
 
     reason: str  # in SQLite's words for a syntax error
     names: list[Name]  # each word or text in it, keywords too: it may use any of them
-
-    def has_keyword(self, *keywords: str) -> bool:
-        """Return whether one of these words, given in lower case, is in it without quotes."""
-        return any(name.folded in keywords and not name.quote for name in self.names)
+    keywords: dict[str, int]  # where each word is first, outside of parentheses; in upper case
+    into: str | None  # the table after INTO, folded

@@ -186,3 +186,28 @@ def test_syntax_that_the_grammar_does_not_know(
         connection.execute(f"DELETE FROM t RETURNING {deep}")
     rows = connection.execute(f"SELECT {deep} FROM t ORDER BY id LIMIT 2").fetchall()
     assert repr(rows) == repr([(b"\xff",), (1.0,)])
+
+
+@both_modes
+def test_rows_and_rowids_of_unknown_syntax(
+    server: RunningServer, connect: Connect, begin: str
+) -> None:
+    connection, one = connect(server.url), f"{'(' * 600}1{')' * 600}"
+    with closing(apsw.Connection(":memory:")) as oracle:
+        for sql in [
+            *TABLE,
+            "CREATE TABLE keyed (k PRIMARY KEY) WITHOUT ROWID",
+            begin,
+            f"WITH w(a) AS (SELECT {one}) SELECT a FROM w UNION ALL SELECT 2.0",
+            f"WITH w(a) AS (VALUES ({one})) SELECT a FROM w",
+            f"SELECT b FROM t WHERE id IN (SELECT {one} UNION SELECT 2) ORDER BY -id",
+            f"WITH w AS (SELECT {one}) REPLACE INTO main.t (id) VALUES (7)",
+            "SELECT last_insert_rowid()",
+            f"INSERT INTO t (b) VALUES ({one})",
+            f"INSERT INTO keyed VALUES ({one})",
+            "SELECT last_insert_rowid() = max(id) FROM t",
+        ]:
+            cursor = connection.execute(sql)
+            rows = cursor.fetchall() if cursor.description else []
+            assert repr(rows) == repr(oracle.execute(sql).fetchall())
+    connection.commit()

@@ -65,8 +65,20 @@ class Parser(DefinitionRules):
 
     def unknown(self, reason: str) -> tree.Unknown:
         """Read the statement again, for nothing but its words."""
+        keywords: dict[str, int] = {}
+        into, depth = None, 0
         self.position = 0
-        return self.span(0, tree.Unknown(reason, self.remaining_names()))
+        while word := self.peek():
+            token = self.advance()
+            depth += (word == "(") - (word == ")")
+            if depth == 0 and token.keyword:
+                keywords.setdefault(word, token.start)
+            if word == "INTO" and into is None and self.is_name():
+                if self.peek(1) == ".":
+                    self.position += 2
+                into = self.name().folded if self.is_name() else None
+        self.position = 0
+        return self.span(0, tree.Unknown(reason, self.remaining_names(), keywords, into))
 
     def _other(self) -> tree.Node:
         if verb := self.accept("ANALYZE", "REINDEX", "VACUUM"):
