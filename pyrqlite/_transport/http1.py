@@ -12,6 +12,7 @@ from pyrqlite._transport.io import Headers
 
 # So many bytes may come in a row that are not part of the body.
 _MAX_OVERHEAD = 1 << 16
+_MAX_KNOWN_HEADS = 32
 
 
 class InvalidResponse(Exception):
@@ -47,6 +48,9 @@ class ResponseParser:
         self._response: ParsedResponse | None = None
         self._rejection: InvalidResponse | None = None
         self._overhead = 0
+        self._is_between_responses = True
+        # Within a second, the heads of a node differ only in the length. Each has its status, headers and length.
+        self._known_heads: dict[bytes, tuple[int, Headers, int]] = {}
         self._reset()
 
     def _reset(self) -> None:
@@ -56,6 +60,23 @@ class ResponseParser:
 
     def feed(self, data: bytes) -> ParsedResponse | None:
         """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
+        if not self._is_between_responses:
+            return self._feed(data)
+        end = data.find(b"\r\n\r\n") + 4
+        head, length = data[:end], len(data) - end
+        if known := self._known_heads.get(head):
+            status, headers, expected = known
+            if length == expected:
+                return ParsedResponse(status, headers, data[end:], True)
+        response = self._feed(data)
+        if response is not None and response.reusable and len(response.body) == length:
+            if len(self._known_heads) == _MAX_KNOWN_HEADS:
+                self._known_heads.clear()
+            self._known_heads[head] = response.status, response.headers, length
+        return response
+
+    def _feed(self, data: bytes) -> ParsedResponse | None:
+        self._is_between_responses = False
         self._overhead += len(data)
         try:
             self._parse(data)
@@ -66,6 +87,7 @@ class ResponseParser:
         if self._overhead > _MAX_OVERHEAD:
             raise InvalidResponse("the headers of the answer have no end")
         response, self._response = self._response, None
+        self._is_between_responses = response is not None and response.reusable
         return response
 
     def _parse(self, data: bytes) -> None:

@@ -235,3 +235,13 @@ def test_many_small_pieces_of_a_large_answer() -> None:
 )
 def test_whether_the_connection_can_go_on(head: bytes, reusable: bool) -> None:
     assert arrived([head + b"\r\nx"]).reusable is reusable
+
+
+def test_a_repeated_head_is_parsed_once() -> None:
+    parser, head = ResponseParser(), b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
+    longer = head.replace(b": 2", b": %d" % (len(head) + 2))
+    pieces = [head + b"ab", head + b"cd", head + b"e", b"f", longer, head + b"gh", head + b"ijk"]
+    responses = [*filter(None, map(parser.feed, pieces))]
+    assert [each.body for each in responses] == [b"ab", b"cd", b"ef", head + b"gh", b"ij"]
+    assert responses[1].headers is responses[0].headers
+    assert not responses[-1].reusable
