@@ -12,12 +12,14 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, overload
 
 from pyrqlite._engine.execute import execute, execute_many
+from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import CallOptions, Outcome, pending_writes
+from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import ProgrammingError
+from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.events import listeners, note_statement
 from pyrqlite.row import R, RowFactory
 from pyrqlite.types import Converter, column_name, convert, converter_for
@@ -63,8 +65,7 @@ class BaseCursor(Generic[R]):
         self._detect_types = 0
         #: How many rows the last statement has changed or returned; -1 if that is not known.
         self.rowcount = -1
-        #: The rowid that the last statement has made, or None.
-        self.lastrowid: int | None = None
+        self._rowid: int | PendingRowid | None = None
         self.messages: list[tuple[type[BaseException], BaseException]] = []
         #: Makes a row from this cursor and a tuple; with None, rows are tuples.
         self.row_factory: RowFactory[R] | None = connection.row_factory
@@ -105,7 +106,7 @@ class BaseCursor(Generic[R]):
         if listeners:
             note_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
-        self._rows, self._position, self.rowcount, self.lastrowid = None, 0, -1, None
+        self._rows, self._position, self.rowcount, self._rowid = None, 0, -1, None
         self._columns = self._description = self._names = None
         del self.messages[:]
         return options_of_call
@@ -146,6 +147,35 @@ class BaseCursor(Generic[R]):
         if self._description is None and self._columns is not None:
             self._description = _describe(tuple(self._columns), self._detect_types)
         return self._description
+
+    @property
+    def lastrowid(self) -> int | None:
+        """The rowid that the last statement has made; None if it has made none.
+
+        In a transaction this takes a request if SQLite chooses the rowid at the commit: for an upsert, or a table
+        without an INTEGER PRIMARY KEY. Raises NotSupportedError if the rowid is not known.
+        """
+        rowid = self._rowid
+        if not isinstance(rowid, PendingRowid):
+            return rowid
+        if not rowid.is_known:
+            self._find_rowid(rowid)
+        if not rowid.is_known:
+            raise unknown_state("last_insert_rowid")
+        return rowid.value
+
+    @lastrowid.setter
+    def lastrowid(self, rowid: int | None) -> None:
+        self._rowid = rowid
+
+    def _find_rowid(self, rowid: PendingRowid) -> None:
+        """Ask the server for a rowid. Only a blocking cursor can."""
+        session = self._connection.session
+        if session.transaction is not None and not session.is_pipelined:
+            raise NotSupportedError(
+                "lastrowid is not known yet, and an attribute cannot wait for the server: "
+                "execute SELECT last_insert_rowid(), or read lastrowid after the commit"
+            )
 
     @property
     def column_names(self) -> tuple[str, ...]:
@@ -254,7 +284,7 @@ class BaseCursor(Generic[R]):
     def _set_result(self, outcome: Outcome) -> None:
         """Show the outcome of a statement."""
         self.rowcount = outcome.rowcount
-        self.lastrowid = outcome.lastrowid
+        self._rowid = outcome.pending_rowid or outcome.lastrowid
         if outcome.columns is None:
             return
         detect_types = self._connection.options.detect_types

@@ -6,6 +6,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
+from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.transaction.rowids import find_rowid
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite.row import R
@@ -27,6 +29,9 @@ class Cursor(BaseCursor[R]):
     def connection(self) -> Connection:
         """The connection that made this cursor."""
         return self._connection
+
+    def _find_rowid(self, rowid: PendingRowid) -> None:
+        self._connection.run(find_rowid(self._connection.session, rowid))
 
     def execute(
         self,

@@ -115,15 +115,16 @@ class Cursor(cursor.Cursor):
         return self._rows or ()
 
     def _begin(self, operation: Any, options: Mapping[str, Any]) -> CallOptions:
-        lastrowid = self.lastrowid  # it stays until the next INSERT
+        lastrowid = self._rowid  # it stays until the next INSERT
         options_of_call = super()._begin(operation, options)
-        self.lastrowid = lastrowid
+        self._rowid = lastrowid
         return options_of_call
 
     def _set_result(self, outcome: Outcome) -> None:
-        lastrowid = self.lastrowid if outcome.lastrowid is None else outcome.lastrowid
+        lastrowid = self._rowid
         super()._set_result(outcome)
-        self.lastrowid = lastrowid
+        if self._rowid is None:
+            self._rowid = lastrowid
         self._names = tuple(name for name, _ in outcome.columns or ())  # with their [type]
 
     def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:

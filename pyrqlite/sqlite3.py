@@ -18,6 +18,7 @@ from urllib.parse import parse_qs, unquote
 
 import pyrqlite
 from pyrqlite import options as _options
+from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 from pyrqlite._sql.statement import parse, split
 from pyrqlite._sql.template import Template, bind_template
@@ -69,10 +70,10 @@ class Cursor(pyrqlite.Cursor):
     def _execute(self, operation: str | Template, parameters: Any, *arguments: Any) -> Any:
         text = operation if isinstance(operation, str) else bind_template(operation)[0]
         self._connection._call_trace(text)
-        lastrowid = self.lastrowid
+        lastrowid = self._rowid
         yield from super()._execute(operation, _without_nan(parameters), *arguments)
         if lastrowid is not None and parse(text).verb not in ("INSERT", "REPLACE"):
-            self.lastrowid = lastrowid  # in `sqlite3` it stays until the next INSERT
+            self._rowid = lastrowid  # in `sqlite3` it stays until the next INSERT
         return self
 
     def _executemany(self, operation: str, rows: Iterable[Any], *arguments: Any) -> Any:
@@ -155,8 +156,14 @@ class Connection(pyrqlite.Connection):
 
     @property
     def total_changes(self) -> int:
-        """How many rows this connection has inserted, updated and deleted."""
-        return self.session.state.total_changes
+        """How many rows this connection has inserted, updated and deleted.
+
+        Raises NotSupportedError if that is not known, as after a write whose triggers may have changed rows.
+        """
+        total = self.session.state.total_changes
+        if total is None:
+            raise unknown_state("total_changes")
+        return total
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Have a function called with each statement, before it runs."""

@@ -39,7 +39,10 @@ class Batch:
             return returned(results[0], self.packed)
         if not self.counts_rows:
             return Outcome()
-        lastrowid = (results[-1].last_insert_id or 0) if self.makes_rowid and count else None
+        if not self.makes_rowid or count <= 0:
+            return Outcome(rowcount=count)
+        # The server leaves out a rowid of 0. If an answer was lost, only that of a single row is there.
+        lastrowid = results[-1].last_insert_id or (0 if count == 1 else None)
         return Outcome(rowcount=count, lastrowid=lastrowid)
 
 

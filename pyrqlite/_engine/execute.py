@@ -19,13 +19,16 @@ from pyrqlite._engine.transaction.control import control
 from pyrqlite._engine.transaction.execute import execute_in
 from pyrqlite._engine.transaction.locks import in_turn, release_locks
 from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.rowids import find_rowid
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.write import change_database, write
-from pyrqlite._plan.plan import plan
+from pyrqlite._plan.counts import reads_rowid, writes_internally
+from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import begins_with_common_tables, ends_with_returning
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
@@ -71,6 +74,36 @@ def _execute_with_state(
     session: Session, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks."""
+    state, schema = session.state, session.database.schema_cache.schema
+    if state.pending_rowid is not None and reads_rowid(plan(statement, schema).calls):
+        yield from find_rowid(session, state.pending_rowid)
+    is_counted = statement.kind is StatementKind.WRITE and bool(rows)
+    try:
+        outcome = yield from _dispatch(session, statement, rows, options)
+    except BaseException as error:
+        if is_counted:
+            state.note_failure(
+                error, WritePlan.of(statement, _known_schema(session)).counts, len(rows)
+            )
+        raise
+    if is_counted:
+        state.note(outcome)
+    elif writes_internally(statement, schema):
+        state.forget()
+    return outcome
+
+
+def _known_schema(session: Session) -> Schema | None:
+    transaction = session.transaction
+    if transaction is not None and transaction.history.changes_schema:
+        return transaction.schema
+    return session.database.schema_cache.schema
+
+
+def _dispatch(
+    session: Session, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Pass a statement to the module for its kind."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         return (yield from control(session, statement))

@@ -5,16 +5,17 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain
 from typing import Any
 
 from pyrqlite._engine.session import CallOptions, Session
+from pyrqlite._plan.counts import changing_call
 from pyrqlite._plan.determinism.constants import Constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
-from pyrqlite._plan.plan import Plan
+from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
@@ -82,10 +83,11 @@ def prepare(
     options: CallOptions,
     *,
     constant: bool = False,
+    state: ConnectionValues | None = None,
 ) -> Prepared:
     """Complete an INSERT, and replace clocks and random numbers by constants.
 
-    There has to be a row. With `constant` the clocks of queries are replaced too.
+    There has to be a row. With `constant` the clocks of queries are replaced too. A script has its own `state`.
     """
     statement, schema = plan.statement, plan.schema
     frozen, completed, given = statement, plan, rows
@@ -97,12 +99,24 @@ def prepare(
         is_read = statement.kind is StatementKind.READ and not constant
         if completed is not plan or calls.uses_state or (calls.all and not is_read):
             sources, original = context(session, schema), (statement, plan.calls)
+            if state is not None:
+                sources = replace(sources, connection=state)
+            elif calls.uses_state and isinstance(completed, WritePlan):
+                _refuse_changing_state(completed, len(rows))
             text, rows = freeze(completed.statement, rows, sources, original, calls)
             frozen = completed.statement if text == completed.statement.text else parse_once(text)
     sent, bound = frozen, bind_stored(rows[0])
     if bound.templates:
         sent = frozen.variant(apply_templates(frozen.text, frozen.placeholders, bound.templates))
     return Prepared(statement, schema, completed, given, frozen, rows, sent, bound.values)
+
+
+def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
+    if function := changing_call(plan.statement, plan.calls, plan.counts, runs):
+        raise NotSupportedError(
+            f"this write changes {function}() from row to row, so the driver cannot replace it by one value: "
+            f"run SELECT {function}() first, and bind the result"
+        )
 
 
 def _check(session: Session, constants: Constants, options: CallOptions) -> None:

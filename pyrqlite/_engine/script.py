@@ -11,6 +11,7 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
 from pyrqlite._engine.prepare import prepare
 from pyrqlite._engine.schema import current_schema, schema_after
+from pyrqlite._engine.script_state import ScriptState
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
@@ -18,7 +19,7 @@ from pyrqlite._engine.settings import (
 )
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
-from pyrqlite._engine.write import change_database, check_all, send_with_versions
+from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import (
     DEFINITION,
 )
@@ -125,7 +126,8 @@ def write_script(
 
     `without_actions` are the indexes of those for which foreign keys must not change rows.
     """
-    items: list[Item] = []
+    state = ScriptState(session.state, statements)
+    items: list[Item] = [*state.lead]
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
 
@@ -148,20 +150,25 @@ def write_script(
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
             current = yield from current_schema(session)
-        prepared = prepare(session, plan(statement, current), [()], options)
+        planned = plan(statement, current)
+        prepared = prepare(session, planned, [()], options, state=state.values)
+        cached = session.database.schema_cache.schema
+        state.add(planned, cached, is_current=schema is not None or not defined)
         items.append(item(prepared.statement.text, prepared.values))
-    if items:
+    if not items:
+        return Outcome()
+    try:
         answer = yield from send_with_versions(
             session,
             items,
             options,
             DEFINITION,
             None,
-            begins_with_write=statements[0].kind is StatementKind.WRITE,
+            begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
         )
-        check_all(answer.results)
-        session.database.expire_schema()
-        for statement, result in zip(statements, answer.results, strict=False):
-            if statement.kind is StatementKind.WRITE:
-                session.state.note(Outcome(rowcount=result.rows_affected))
+        state.note(answer.results)
+    except BaseException:
+        state.forget()
+        raise
+    session.database.expire_schema()
     return Outcome()

@@ -38,6 +38,7 @@ from pyrqlite._engine.session import (
     send_statements,
 )
 from pyrqlite._engine.transaction import tracking, versions
+from pyrqlite._plan.counts import set_rowid
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
@@ -88,6 +89,7 @@ def send_write(
     *,
     begins_with_write: bool = False,
     makes_rowid: bool = False,
+    resets_rowid: bool = False,
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
 
@@ -96,7 +98,7 @@ def send_write(
 
     `makes_rowid` says that a single statement makes a rowid. If the answer was lost and the write was applied, the
     results have no rows: only the counts of a single statement (the rowid only if it made one row), and -1 for
-    several statements.
+    several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written.
@@ -104,11 +106,12 @@ def send_write(
     is_idempotent = session.options.exactly_once and not endpoint.is_queued
     if not endpoint.is_queued:
         endpoint = endpoint._replace(is_transaction=True)
-    lead = [] if begins_with_write else [versions.TAKE_LOCK]
+    reset = set_rowid() if resets_rowid else []
+    lead = [] if begins_with_write and not reset else [versions.TAKE_LOCK]
     schema = session.database.schema_cache.schema
     if schema is not None and schema.tracked:
         lead, notes = [tracking.BEGIN], [tracking.END, *notes]
-    request = _WriteRequest(endpoint, lead, items, notes, timeout, makes_rowid)
+    request = _WriteRequest(endpoint, [*lead, *reset], items, notes, timeout, makes_rowid)
     began = time.monotonic()
     # Nobody sees an error of a queued write.
     lacks_table = endpoint.is_queued and schema is not None and VERSIONS not in schema.tables

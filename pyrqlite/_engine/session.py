@@ -16,6 +16,8 @@ from pyrqlite._cluster.send import (
     unknown_outcome,
 )
 from pyrqlite._engine.database import Database
+from pyrqlite._engine.outcome import ConnectionState as ConnectionState
+from pyrqlite._engine.outcome import Outcome as Outcome
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
@@ -92,39 +94,6 @@ def call_options(options: Options) -> CallOptions:
         options.timeout,
         freeze=options.freeze,
     )
-
-
-@dataclass(slots=True)
-class Outcome:
-    """The result of a statement: `columns` are names and declared types, None if it returns no rows.
-
-    `rowcount` is -1 if no rows are counted; `lastrowid` is None if the statement made none.
-    """
-
-    columns: list[tuple[str, str]] | None = None
-    rows: Sequence[tuple[Any, ...]] = ()
-    rowcount: int = -1
-    lastrowid: int | None = None
-
-
-@dataclass
-class ConnectionState:
-    """What the SQL functions of the same names return on this connection, and the PRAGMAs that are on."""
-
-    last_insert_rowid: int | None = 0
-    changes: int | None = 0
-    total_changes: int = 0
-    settings: frozenset[str] = frozenset()
-    foreign_keys: bool | None = None  # what a PRAGMA has asked for
-    lock_timeout: float | None = None  # seconds, by PRAGMA busy_timeout
-
-    def note(self, outcome: Outcome) -> None:
-        """Remember the counts of a write."""
-        if outcome.rowcount >= 0:
-            self.changes = outcome.rowcount
-            self.total_changes += outcome.rowcount
-        if outcome.lastrowid is not None:
-            self.last_insert_rowid = outcome.lastrowid
 
 
 class PendingWrite(NamedTuple):

@@ -20,6 +20,7 @@ from pyrqlite._plan.access import (
     UNKNOWN,
     Access,
 )
+from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA
@@ -64,6 +65,8 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     prepared = prepare(session, keyed.plan, keyed.rows, options)
     access = prepared.completed.access_for(prepared.given, plan.schema)
     batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
+    counts = plan.counts
+    batch.makes_rowid = counts.may_insert and not (options.queue or batch.returns_rows)
     endpoint = EXECUTE_RETURNING if batch.returns_rows else EXECUTE
     try:
         answer = yield from send_with_versions(
@@ -74,13 +77,20 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             plan.schema,
             endpoint,
             makes_rowid=batch.makes_rowid,
+            resets_rowid=batch.makes_rowid and counts.is_ambiguous,
             begins_with_write=True,
         )
         outcome = Outcome() if options.queue else batch.outcome(answer.results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
         raise
-    session.state.note(outcome)
+    if outcome.rowcount >= 0 and len(batch.items) == len(rows) > 1:
+        outcome.changes = answer.results[-1].rows_affected
+    outcome.infer_changes(counts, len(rows))
+    if outcome.lastrowid == NO_ROWID:
+        outcome.lastrowid = None
+    else:
+        outcome.infer_rowid(counts)
     return outcome
 
 
@@ -127,6 +137,7 @@ def send_with_versions(
     *,
     begins_with_write: bool,
     makes_rowid: bool = False,
+    resets_rowid: bool = False,
 ) -> Flow[Answer]:
     """Send writes in one request that also raises the versions of their write set, for open transactions to see.
 
@@ -152,6 +163,7 @@ def send_with_versions(
         notes,
         begins_with_write=begins_with_write,
         makes_rowid=makes_rowid,
+        resets_rowid=resets_rowid,
     )
 
 

@@ -8,6 +8,7 @@ VERSIONS = f"{INTERNAL_PREFIX}versions"
 ROW_KEYS = f"{INTERNAL_PREFIX}keys"
 QUEUE = f"{INTERNAL_PREFIX}queue"
 IDEMPOTENCY_KEYS = f"{INTERNAL_PREFIX}commits"
+LAST_ROWID = f"{INTERNAL_PREFIX}rowid"
 
 CREATE = {
     # The time of the last change of each named part of the database. Without rowids, so that a write to it does not
@@ -20,6 +21,8 @@ CREATE = {
     # The idempotency keys of writes. The number makes a new rowid in each write. Else last_insert_rowid() could be
     # that of an earlier write, which a node forgets when it restarts.
     IDEMPOTENCY_KEYS: "(number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, counts TEXT)",
+    # Always empty. A request inserts a row and deletes it, to set last_insert_rowid().
+    LAST_ROWID: "(id INTEGER PRIMARY KEY)",
 }
 
 

@@ -20,6 +20,7 @@ from pyrqlite._plan.columns import (
     shows_columns,
     with_long_reals,
 )
+from pyrqlite._plan.counts import Counts, plan_counts
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.packed_read import PackedRead, columns_query
@@ -155,6 +156,11 @@ class WritePlan(Plan):
     def makes_rowid(self) -> bool:
         """Whether the last rowid that the server reports after it is its own."""
         return makes_rowid(self.statement, self.schema)
+
+    @cached_property
+    def counts(self) -> Counts:
+        """What its count says about `last_insert_rowid()`, `changes()` and `total_changes()`."""
+        return plan_counts(self.statement, self.schema)
 
     @cached_property
     def resolution(self) -> str:

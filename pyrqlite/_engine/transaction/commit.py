@@ -12,6 +12,7 @@ from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.locks import Lock
+from pyrqlite._engine.transaction.rowids import needs_reset, note_rowids
 from pyrqlite._engine.transaction.steps import Observation
 from pyrqlite._engine.write import check_all
 from pyrqlite._plan.driver_tables import QUEUE
@@ -103,6 +104,7 @@ class Commit:
                 yield from validate(session, history)
             raise failure
         check_all(answer.results)
+        note_rowids(history.writes, answer.results)
         return answer.results
 
     def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
@@ -132,6 +134,7 @@ class Commit:
                         timeout,
                         notes,
                         begins_with_write=begins_with_write,
+                        resets_rowid=needs_reset(history.writes),
                     )
                     break
                 self.conflicts += 1

@@ -46,11 +46,22 @@ def execute_in(
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
     earlier_writes = len(transaction.history.writes)
-    outcome = yield from write_in(
-        session, transaction, WritePlan.of(statement, schema), rows, options
-    )
+    write = WritePlan.of(statement, schema)
+    outcome = yield from write_in(session, transaction, write, rows, options)
+    if kind is StatementKind.WRITE and rows:
+        _infer_state(transaction, write, len(rows), outcome)
     _note_told(transaction, earlier_writes, outcome)
     return outcome
+
+
+def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome: Outcome) -> None:
+    """Complete the outcome of the last write, whose rowid can then be found when the program asks."""
+    counts = write.counts
+    if transaction.history.changes_schema and write.schema is not transaction.schema:
+        counts = WritePlan.of(write.statement, None).counts  # its schema lacks the DDL
+    outcome.infer_changes(counts, runs)
+    outcome.infer_rowid(counts)
+    transaction.history.writes[-1].rowid = outcome.pending_rowid
 
 
 def _note_told(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:

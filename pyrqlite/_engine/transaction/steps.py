@@ -9,6 +9,7 @@ from hashlib import sha256
 from itertools import repeat
 from typing import Any, Literal, NamedTuple
 
+from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.prediction import Effect
 from pyrqlite._plan.access import Access, FindAccess
 from pyrqlite._plan.regions import EVERYTHING, Region
@@ -153,6 +154,8 @@ class Write:
     is_dml: bool = False
     # Of the row (rowcount, lastrowid), then the rows of RETURNING; None in a pipeline.
     told: Digest | None = None
+    # The rowid that SQLite makes for it, if its outcome had none.
+    rowid: PendingRowid | None = None
 
     @property
     def has_known_tables(self) -> bool:

@@ -140,9 +140,7 @@ def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared)
         ),
         is_copied=True,
     )
-    outcome = batch.outcome([result])
-    session.state.note(outcome)
-    return outcome
+    return batch.outcome([result])
 
 
 def _give_keys(
@@ -203,7 +201,6 @@ def _predict_write(
     if prediction.returned is not None:
         packed = WritePlan.of(statement, schema).returning
         outcome.columns, outcome.rows = list(packed.columns), prediction.returned
-    session.state.note(outcome)
     return outcome
 
 
@@ -226,7 +223,6 @@ def _predict_bulk_insert(
     write.items = (yield from make_batch(session, prepared, options)).items
     transaction.add(write)
     outcome = Outcome(rowcount=len(keys))
-    session.state.note(outcome)
     return outcome
 
 
@@ -285,9 +281,6 @@ def _run(
     In a pipeline it is not run. After DDL the same request also asks for the new schema.
     """
     if not write.is_observed:
-        session.state.changes = None
-        if makes_rowid(keyed.plan.statement, session.database.schema_cache.schema):
-            session.state.last_insert_rowid = None
         return Outcome()
     after, count = transaction.history.items, len(write.items)
     asked = SCHEMA_QUERIES if write.changes_schema else ()
@@ -304,7 +297,6 @@ def _run(
         raise
     if not write.is_certain:
         transaction.history.observe(observation)
-    session.state.note(outcome)
     previous = transaction.schema or session.database.schema_cache.schema
     write.schema_after = schema_from_results(others, previous) if others else None
     write.result = observation

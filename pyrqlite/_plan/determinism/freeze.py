@@ -45,11 +45,10 @@ _CURRENT = {
 
 @dataclass(frozen=True)
 class ConnectionValues:
-    """What `last_insert_rowid()`, `changes()` and `total_changes()` return; None if it is not known, as inside a
-    pipeline."""
+    """What replaces the SQL functions of the same names: a number, or SQL; None if it is not known."""
 
-    last_insert_rowid: int | None = 0
-    changes: int | None = 0
+    last_insert_rowid: int | str | None = 0
+    changes: int | str | None = 0
     total_changes: int | None = 0
 
 
@@ -143,7 +142,7 @@ def _known_constants(statement: Statement, calls: Calls, context: Context) -> li
         if call.function in _CURRENT:
             edits.append(_replace(call, f"'{context.time[_CURRENT[call.function]]}'"))
         elif call.function in STATE_FUNCTIONS:
-            edits.append(_replace(call, _literal(_state(call.function, context), calls)))
+            edits.append(_replace(call, _state(call.function, calls, context)))
         elif omits_time(call):
             edits.append(_add_argument(call, context.time))
         for time in times_of(call):
@@ -153,13 +152,25 @@ def _known_constants(statement: Statement, calls: Calls, context: Context) -> li
     return edits
 
 
-def _state(function: str, context: Context) -> int:
-    value: int | None = getattr(context.connection, function)
+def _state(function: str, calls: Calls, context: Context) -> str:
+    value: int | str | None = getattr(context.connection, function)
     if value is None:
-        raise NotSupportedError(
-            f"{function}() is not known here, because no answer has come yet: run the write outside of the pipeline"
-        )
-    return value
+        raise unknown_state(function)
+    return value if isinstance(value, str) else _literal(value, calls)
+
+
+def unknown_state(function: str) -> NotSupportedError:
+    """Return the error for one of the `ConnectionValues` that is not known."""
+    advice = {
+        "last_insert_rowid": "Get the key with RETURNING, or with a query",
+        "changes": "Nor does it tell the count of each run of executemany. Use cursor.rowcount",
+        "total_changes": "Nor does it count the rows of triggers, foreign keys and virtual tables. "
+        "Add up cursor.rowcount",
+    }
+    return NotSupportedError(
+        f"{function}() is not known here. The server does not tell it for a write that was queued, in a pipeline, "
+        f"sent again or undone. {advice[function]}"
+    )
 
 
 def _replace(node: tree.Node, text: str) -> Edit:

@@ -1,0 +1,84 @@
+"""`last_insert_rowid()` and `changes()` in a script.
+
+No statement of the driver comes between those of a script. So the server's own functions are right, on every
+node, once the same request has set their values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from pyrqlite._engine.batch import Batch
+from pyrqlite._engine.outcome import ConnectionState
+from pyrqlite._plan.counts import NO_ROWID, Counts, needs_own_rowid, set_rowid, writes_internally
+from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._protocol.messages import Result
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+
+_UNKNOWN = "pyrqlite-unknown-rowid"
+# A path without $ is an error, which rolls the request back.
+_CHECKED_ROWID = (
+    f"coalesce(nullif(last_insert_rowid(), {NO_ROWID}), json_extract('{{}}', '{_UNKNOWN}'))"
+)
+
+
+class ScriptState:
+    """Follows the state of a connection through the statements of one request."""
+
+    def __init__(self, state: ConnectionState, statements: Sequence[Statement]) -> None:
+        self._state = state
+        # Of each statement so far: True for DDL that writes rows, False for other statements without a count.
+        self._counts: list[Counts | bool] = []
+        rowid = state.last_insert_rowid
+        # The statements that come before those of the script.
+        self.lead = (
+            set_rowid(NO_ROWID if rowid is None else rowid)
+            if any(map(needs_own_rowid, statements))
+            else []
+        )
+        # What replaces the functions in the next statement.
+        self.values = ConnectionValues(
+            _CHECKED_ROWID if self.lead else None, state.changes, state.total_changes
+        )
+
+    def add(self, plan: Plan, schema: Schema | None, *, is_current: bool) -> None:
+        """Follow a statement. Its plan `is_current` if it knows all DDL before it; `schema` may be older."""
+        if isinstance(plan, WritePlan) and plan.statement.kind is StatementKind.WRITE:
+            counts = plan.counts
+            self._counts.append(counts if is_current else counts._replace(has_side_effects=True))
+            self.values = replace(self.values, changes="changes()", total_changes=None)
+        else:
+            self._counts.append(writes_internally(plan.statement, schema))
+            if self._counts[-1]:
+                self.values = replace(self.values, changes=None, total_changes=None)
+
+    def note(self, results: Sequence[Result]) -> None:
+        """Remember the counts, or raise the error of a statement. `results` begin with those of `lead`."""
+        state = self._state
+        for result in results:
+            if _UNKNOWN in (result.error or ""):
+                raise unknown_state("last_insert_rowid")
+            result.check()
+        if results[0].rows_affected < 0:  # the answer was lost
+            self.forget()
+            return
+        for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
+            if isinstance(counts, Counts):
+                batch = Batch([], makes_rowid=counts.may_insert and not counts.is_ambiguous)
+                outcome = batch.outcome([result])
+                outcome.infer_changes(counts, 1)
+                outcome.infer_rowid(counts)
+                state.note(outcome)
+            elif counts:
+                state.forget()
+        if self.lead:
+            rowid = results[-1].last_insert_id
+            state.note_rowid(None if rowid == NO_ROWID else rowid)
+
+    def forget(self) -> None:
+        """Make the state unknown, if the script has writes."""
+        if any(self._counts):
+            self._state.forget()

@@ -1,0 +1,80 @@
+"""The rowids that SQLite makes at the commit: those of upserts, and of tables without an INTEGER PRIMARY KEY.
+
+To tell one earlier takes a dry run, and then any other INSERT into the table is a conflict. So the driver does
+that only if the program asks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._engine.dry_run import dry_run
+from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.session import Session
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.steps import ObservedRows, Write
+from pyrqlite._plan.counts import NO_ROWID, set_rowid
+from pyrqlite._protocol.messages import Result
+from pyrqlite._transport.io import Flow
+
+
+def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
+    """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
+    transaction = session.transaction
+    if pending.is_known or transaction is None or session.is_pipelined:
+        return
+    history = transaction.history
+    place = next((n for n, each in enumerate(history.writes) if each.rowid is pending), None)
+    if place is None:
+        return
+    if history.isolation is not Isolation.SERIALIZABLE and any(
+        savepoint.writes > place for savepoint in history.savepoints
+    ):
+        return  # ROLLBACK TO would keep the write, and drop the observation
+    transaction.check_usable()
+    write = history.writes[place]
+    after = [item for each in history.writes[:place] for item in each.items]
+    lead = set_rowid()
+    items = [*lead, *write.items, "SELECT last_insert_rowid()"]
+    found = yield from dry_run(session, [*after, *items])
+    transaction.check_usable()
+    earlier, own = found.results[: len(after)], found.results[len(after) :]
+    if error := history.failure_in([*earlier, *own[len(lead) :]]):
+        yield from transaction.abort(error)
+        raise error
+    observation = write.observation(found.time, items, _last_row, own, after)
+    observation.is_wide = True
+    history.observe(observation)
+    [(rowid,)] = _last_row(own)
+    pending.resolve(None if rowid == NO_ROWID else rowid)
+
+
+def _last_row(results: Sequence[Result]) -> ObservedRows:
+    return [tuple(results[-1].check().values[0])]
+
+
+def needs_reset(writes: Sequence[Write]) -> bool:
+    """Return whether a commit has to begin with `set_rowid`, for `note_rowids`."""
+    return any(write.rowid is not None and write.rowid.is_ambiguous for write in writes)
+
+
+def note_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
+    """Resolve the rowids that the results of a commit show."""
+    if results[0].rows_affected < 0:
+        return  # the answer was lost
+    before: int | None = NO_ROWID
+    end = 0
+    for write in writes:
+        start, end = end, end + len(write.items)
+        pending, rowid = write.rowid, results[end - 1].last_insert_id
+        if pending is not None and not pending.is_known and rowid is not None:
+            is_counted = any(result.rows_affected for result in results[start:end])
+            if rowid == NO_ROWID:
+                pending.resolve(None)
+            elif not pending.is_ambiguous and (is_counted or write.is_observed):
+                pending.resolve(rowid)
+            elif not pending.is_ambiguous:
+                pending.resolve(None)
+            elif before not in (None, rowid):
+                pending.resolve(rowid)
+        before = rowid

@@ -1,0 +1,131 @@
+"""Rowids and counts are those of SQLite, or an error."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import apsw
+import pytest
+
+from pyrqlite import Connection, DatabaseError, NotSupportedError, SerializationError
+from tests.transactions.clients import Connect, counting, query
+from tests.worlds import SYNC, World
+
+SCHEMA = """
+    CREATE TABLE user (id INTEGER PRIMARY KEY, name UNIQUE, n CHECK (n < 9));
+    CREATE TABLE doc (uuid TEXT PRIMARY KEY, body);
+    CREATE TABLE pair (a, b, PRIMARY KEY (a, b)) WITHOUT ROWID;
+    CREATE VIRTUAL TABLE words USING fts5(body);
+    CREATE VIEW docs AS SELECT * FROM doc;
+    CREATE TRIGGER add_doc INSTEAD OF INSERT ON docs BEGIN INSERT INTO doc VALUES (new.uuid, 1); END;
+"""
+UPSERT = "INSERT INTO user VALUES (?, ?, 0) ON CONFLICT (name) DO UPDATE SET n = 1"
+ROWID, CHANGES, TOTAL = FUNCTIONS = ("last_insert_rowid", "changes", "total_changes")
+# A write, its rows of values, and the functions that may raise after it.
+WRITES: list[tuple[str, list[Any], tuple[str, ...]]] = [
+    ("INSERT INTO user VALUES (40, 'ann', 0), (30, 'al', 0)", [()], ()),
+    (UPSERT, [(50, "bob")], ()),
+    ("INSERT INTO doc VALUES (?, 1)", [("a",)], ()),
+    (UPSERT, [(51, "bob")], ()),
+    ("INSERT OR IGNORE INTO doc VALUES (?, 1)", [("a",)], ()),
+    ("INSERT INTO doc VALUES (?, 1)", [("b",), ("c",)], ()),
+    ("INSERT INTO doc VALUES (?, 1)", [("b",)], ()),
+    ("INSERT INTO doc VALUES ('d', 1) RETURNING uuid", [()], ()),
+    ("INSERT INTO pair VALUES (1, 2)", [()], ()),
+    ("UPDATE doc SET body = 2 WHERE uuid > ?", [("a",), ("c",)], (CHANGES,)),
+    ("INSERT INTO user VALUES (60, 'cy', 0), (61, 'di', 9)", [()], (ROWID,)),
+    (f"{UPSERT} RETURNING id", [(70, "ed")], (ROWID,)),
+    (UPSERT, [(80, "fay"), (81, "ed")], ()),
+    ("INSERT INTO docs VALUES ('e', 1)", [()], (TOTAL,)),
+    ("INSERT INTO words VALUES ('apple')", [()], (TOTAL,)),
+]
+
+
+@pytest.fixture(autouse=True)
+def tables(connect: Connect) -> None:
+    connect(autocommit=True).executescript(SCHEMA)
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_functions_are_those_of_sqlite(
+    autocommit: bool, connect: Connect, other: Connection
+) -> None:
+    sqlite, connection = apsw.Connection(":memory:"), connect(autocommit=autocommit)
+    sqlite.execute(SCHEMA)
+    start = {TOTAL: sqlite.total_changes()}
+    for sql, rows, unknown in WRITES:
+        other.execute("INSERT INTO plain VALUES (1, 2)")
+        with suppress(apsw.ConstraintError):
+            sqlite.executemany(sql, rows).fetchall()
+        with suppress(DatabaseError):
+            connection.executemany(sql, rows) if rows[1:] else connection.execute(sql, rows[0])
+        for function in FUNCTIONS:
+            expected = getattr(sqlite, function)() - start.get(function, 0)
+            try:
+                assert query(connection, f"SELECT {function}()") == [(expected,)], (sql, function)
+            except NotSupportedError:
+                assert function in unknown, sql
+    connection.commit()
+
+
+def test_script_sees_its_own_writes(connect: Connect, other: Connection) -> None:
+    other.execute("INSERT INTO user VALUES (40, 'ann', 0)")
+    connect(autocommit=True).execute("INSERT INTO doc VALUES ('a', 1), ('b', 2)")
+    other.executescript("""
+        INSERT INTO pair VALUES (last_insert_rowid(), changes());
+        INSERT INTO user VALUES (50, 'bob', 0);
+        UPDATE user SET n = 1;
+        INSERT INTO pair VALUES (last_insert_rowid(), changes());
+    """)
+    assert query(other, "SELECT * FROM pair") == [(40, 1), (50, 2)]
+    other.executescript("INSERT INTO doc VALUES ('c', 3); DELETE FROM pair")
+    assert query(other, "SELECT last_insert_rowid(), changes(), total_changes()") == [(3, 2, 9)]
+
+
+def test_nothing_is_known_after_a_queued_write(other: Connection) -> None:
+    cursor = other.execute("INSERT INTO doc VALUES ('a', 1)", queue=True, wait=True)
+    with pytest.raises(NotSupportedError, match="not known"):
+        _ = cursor.lastrowid
+    for function in FUNCTIONS:
+        for run in (other.execute, other.executescript):
+            with pytest.raises(NotSupportedError, match="not known"):
+                run(f"INSERT INTO pair VALUES ({function}(), 1)")
+    assert query(other, "SELECT * FROM pair") == []
+
+
+def test_value_that_changes_with_each_row_is_refused(other: Connection) -> None:
+    with pytest.raises(NotSupportedError, match="from row to row"):
+        other.executemany("INSERT INTO doc VALUES (?, last_insert_rowid())", [("a",), ("b",)])
+    with pytest.raises(NotSupportedError, match="from row to row"):
+        other.execute("INSERT INTO doc SELECT name, last_insert_rowid() FROM user")
+
+
+def test_rowids_are_free_after_the_commit(one: Connection, other: Connection) -> None:
+    other.execute(UPSERT, (7, "ann"))
+    cursors = [
+        one.execute(UPSERT, (8, "ann")),
+        one.execute("INSERT INTO doc VALUES ('a', 1)"),
+        one.execute(UPSERT, (9, "bob")),
+        one.execute("INSERT INTO doc VALUES ('c', 1) RETURNING uuid"),
+    ]
+    other.execute("INSERT INTO doc VALUES ('b', 1)")
+    one.commit()
+    transport = counting(one)
+    assert [cursor.lastrowid for cursor in cursors] == [None, 2, 9, 3]
+    assert transport.paths == []
+
+
+@pytest.mark.parametrize("sql", ["INSERT INTO doc VALUES (?, 1)", "INSERT INTO words VALUES (?)"])
+def test_rowid_that_was_told_is_validated(
+    sql: str, one: Connection, other: Connection, world: World
+) -> None:
+    cursor = one.execute(sql, ("a",))
+    if world is not SYNC:
+        with pytest.raises(NotSupportedError, match="cannot wait"):
+            _ = cursor.lastrowid
+        one.execute("SELECT last_insert_rowid()")
+    assert cursor.lastrowid == 1
+    other.execute(sql, ("b",))
+    with pytest.raises(SerializationError):
+        one.commit()
