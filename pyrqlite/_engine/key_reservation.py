@@ -6,38 +6,79 @@ from typing import NamedTuple
 
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
-from pyrqlite._engine.session import Session, send_repeatable
+from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.row_keys import (
     KEY_TAKEN,
+    LARGEST_KEY,
     UnkeyedInsert,
+    last_keys,
     reservation,
 )
 from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Table
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import DatabaseError
 
-# After the largest integer SQLite would choose keys at random.
-_LARGEST = 1 << 62
+# Waiting for the reservation of another thread only saves a request, so it is short.
+_PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 
 
-def reserve_keys(session: Session, table: Table, count: int, after: int) -> Flow[int | None]:
-    """Reserve `count` consecutive keys greater than `after`, and return the first; None if there is no room."""
-    ranges = session.database.row_keys
-    first = ranges.take(table, count, after)
+def reserve_keys(
+    session: Session, table: Table, count: int, after: int = 0, *, is_recent: bool = False
+) -> Flow[int | None]:
+    """Return the first of `count` consecutive keys above `after` and all committed ones; None if there is no room.
+
+    If `after` `is_recent`, the caller knows that it is above the committed keys.
+    """
+    ranges, name = session.database.row_keys, fold(table.name)
+    if not is_recent:
+        after = max(after, (yield from key_to_follow(session, table)))
+    yield from _wait_for_range(session, name)
+    first = ranges.take(name, count, after)
     if first is not None:
         return first
-    size = ranges.size(table, count)
-    following = yield from retry_missing_table(
-        session, ROW_KEYS, lambda: _reserve(session, table, size, after)
-    )
-    if following is None:
-        return None
-    first = following - size
-    ranges.put(table, first + count, following, size)
-    return first
+    size = ranges.size(name, count)
+    with ranges.reserving(name):
+        following = yield from retry_missing_table(
+            session, ROW_KEYS, lambda: _reserve(session, table, size, after)
+        )
+        if following is None:
+            return None
+        ranges.put(name, following - size + count, following, size)
+    return following - size
+
+
+def key_to_follow(session: Session, table: Table) -> Flow[int]:
+    """Return a key that new ones must exceed, and end the range of this process if others have passed it.
+
+    Keys follow time: else a reader of `WHERE id > last` would miss rows, even of writers that never overlap.
+    """
+    ranges, name = session.database.row_keys, fold(table.name)
+    before = ranges.stop(name)
+    if not before and not ranges.is_reserving(name):
+        return 0  # any range will be newer than this call
+    [result] = (yield from send_query(session, [last_keys(table)])).results
+    # If a table is missing, the next reservation makes it or reports it.
+    largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
+    yield from _wait_for_range(session, name)
+    stop = ranges.stop(name)
+    # A reserved key counts even without a row: that may have been read and deleted.
+    is_latest = reserved == stop - 1 or (stop != before and reserved < stop)
+    if is_latest and largest < stop:
+        return largest
+    ranges.drop(name)
+    return max(largest, reserved)
+
+
+def _wait_for_range(session: Session, table: str) -> Flow[None]:
+    """Wait while another thread or task reserves keys. Else each would end the range of the one before."""
+    for seconds in _PAUSES:
+        if not session.database.row_keys.is_reserving(table):
+            return
+        yield Sleep(seconds)
 
 
 def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int | None]:
@@ -46,7 +87,7 @@ def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int 
     answer = yield from send_repeatable(session, items, REQUEST)
     results = [result.check() for result in answer.results]
     following: int = results[-1].values[0][0]
-    return following if results[-2].rows_affected and following < _LARGEST else None
+    return following if results[-2].rows_affected and following < LARGEST_KEY else None
 
 
 class KeyedRows(NamedTuple):
@@ -54,7 +95,7 @@ class KeyedRows(NamedTuple):
 
     plan: WritePlan
     rows: Rows
-    keys: range | None = None  # the reserved keys that are among the values
+    keys: range | None = None  # the keys that the driver has put among the values
     column: str = ""  # of these keys, as SQLite names it in an error
     unkeyed: UnkeyedInsert | None = None  # if the server has to find keys after all reserved ones
 
@@ -70,20 +111,11 @@ def check_key_taken(keyed: KeyedRows, error: DatabaseError) -> None:
         raise KeyTakenError from None
 
 
-def give_keys(
-    session: Session, plan: WritePlan, rows: Rows, after: int = 0
-) -> Flow[KeyedRows | None]:
-    """Give reserved keys greater than `after` to an INSERT that is run once for each of `rows`.
-
-    None if these have keys already, or the table has no room for more.
-    """
+def with_keys(plan: WritePlan, rows: Rows, first: int) -> KeyedRows:
+    """Give the keys from `first` on to an INSERT that is run once for each of `rows`."""
     insert = plan.keys
-    if insert is None or insert.has_keys(rows):
-        return None
+    assert insert is not None
     per_run = len(insert.numbers)
-    first = yield from reserve_keys(session, insert.table, per_run * len(rows), after)
-    if first is None:
-        return None
     keys = range(first, first + per_run * len(rows))
     pairs = zip(rows, keys[::per_run], strict=True)
     if insert.appends_key:  # the same as below, but faster
@@ -95,8 +127,8 @@ def give_keys(
     return KeyedRows(plan.variant(insert.keyed), rows, keys, column)
 
 
-def avoid_reserved_keys(session: Session, plan: WritePlan, rows: Rows) -> Flow[KeyedRows]:
-    """Keep an INSERT outside of transactions from taking a reserved key."""
+def with_next_key(plan: WritePlan, rows: Rows) -> KeyedRows:
+    """Let the server find keys after all reserved ones when it applies an INSERT. That cannot fail."""
     unchanged = KeyedRows(plan, rows)
     if plan.schema is None or ROW_KEYS not in plan.schema.tables:
         return unchanged
@@ -104,7 +136,27 @@ def avoid_reserved_keys(session: Session, plan: WritePlan, rows: Rows) -> Flow[K
     # With AUTOINCREMENT, keys are reserved in SQLite's own sequence.
     if insert is None or insert.table.autoincrement or insert.has_keys(rows):
         return unchanged
-    # A subquery finds the key of a single row, which saves the request for a reservation.
-    if len(insert.numbers) == 1:
-        return KeyedRows(plan.variant(insert.unkeyed), rows, unkeyed=insert)
-    return (yield from give_keys(session, plan, rows)) or unchanged
+    return KeyedRows(plan.variant(insert.unkeyed), rows, unkeyed=insert)
+
+
+def with_next_key_in_text(plan: WritePlan) -> WritePlan:
+    """Do the same for a statement of a script, which has no values."""
+    keyed = with_next_key(plan, [()])
+    insert = keyed.unkeyed
+    return plan if insert is None else keyed.plan.with_key(insert.place, insert.next_key)
+
+
+def avoid_reserved_keys(
+    session: Session, plan: WritePlan, rows: Rows, *, is_queued: bool
+) -> Flow[KeyedRows]:
+    """Keep an INSERT outside of transactions from taking a reserved key."""
+    keyed = with_next_key(plan, rows)
+    insert = keyed.unkeyed
+    # The server finds the key of the first row, and the others follow it, unless that row is skipped.
+    if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
+        return keyed
+    # Nobody would learn that a queued write has failed on a taken key. Programs for `sqlite3` expect no gaps.
+    if is_queued or session.mode.like_sqlite3:
+        return keyed
+    first = yield from reserve_keys(session, insert.table, len(insert.numbers) * len(rows))
+    return keyed if first is None else with_keys(plan, rows, first)

@@ -9,6 +9,7 @@ from itertools import groupby
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
+from pyrqlite._engine.key_reservation import with_next_key_in_text
 from pyrqlite._engine.prepare import prepare
 from pyrqlite._engine.schema import current_schema, schema_after
 from pyrqlite._engine.script_state import ScriptState
@@ -20,10 +21,8 @@ from pyrqlite._engine.settings import (
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
 from pyrqlite._engine.write import change_database, send_with_versions
-from pyrqlite._plan.access import (
-    DEFINITION,
-)
-from pyrqlite._plan.plan import plan
+from pyrqlite._plan.access import DEFINITION, UNKNOWN
+from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
@@ -36,6 +35,9 @@ from pyrqlite.errors import (
     OperationalError,
     ProgrammingError,
 )
+
+# A script of only these leaves the schema, and so the reserved keys, as they are.
+_ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
 
 
 def execute_script(session: Session, script: str, options: CallOptions) -> Flow[Outcome]:
@@ -150,7 +152,7 @@ def write_script(
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
             current = yield from current_schema(session)
-        planned = plan(statement, current)
+        planned = _plan_with_keys(statement, current, is_after_ddl=bool(defined))
         prepared = prepare(session, planned, [()], options, state=state.values)
         cached = session.database.schema_cache.schema
         state.add(planned, cached, is_current=schema is not None or not defined)
@@ -162,7 +164,7 @@ def write_script(
             session,
             items,
             options,
-            DEFINITION,
+            UNKNOWN if all(each.kind in _ROW_KINDS for each in statements) else DEFINITION,
             None,
             begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
         )
@@ -172,3 +174,12 @@ def write_script(
         raise
     session.database.expire_schema()
     return Outcome()
+
+
+def _plan_with_keys(
+    statement: Statement, schema: Schema | None, *, is_after_ddl: bool
+) -> ReadPlan | WritePlan:
+    """Return a plan that keeps off reserved keys. DDL ends all reservations."""
+    if statement.kind is not StatementKind.WRITE or is_after_ddl:
+        return plan(statement, schema)
+    return with_next_key_in_text(WritePlan.of(statement, schema))

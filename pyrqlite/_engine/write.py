@@ -61,7 +61,7 @@ def write(
 
 def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:
     """Apply a write as the cached schema demands."""
-    keyed = yield from avoid_reserved_keys(session, plan, rows)
+    keyed = yield from avoid_reserved_keys(session, plan, rows, is_queued=bool(options.queue))
     prepared = prepare(session, keyed.plan, keyed.rows, options)
     access = prepared.completed.access_for(prepared.given, plan.schema)
     batch = yield from make_batch(session, prepared, options, keyed.unkeyed)

@@ -26,6 +26,8 @@ class Footprint(NamedTuple):
     written: frozenset[str]
     updated: tuple[str, ...]  # the columns that are set, sorted; as often as they are set
     is_direct: bool  # it writes at most one table, once, and no view or trigger takes part
+    rekeyed: frozenset[str]  # the tables whose rowids it sets, or into which a trigger inserts
+    deleted: frozenset[str]  # the tables of a DELETE
 
 
 class _Action(NamedTuple):
@@ -83,6 +85,8 @@ class Footprints:
             frozenset(written),
             tuple(updated),
             is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
+            rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
+            deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
         )
 
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
@@ -98,6 +102,13 @@ class Footprints:
         if enforced is None or ignored is None:
             return None
         return {each.table for each in Counter(enforced) - Counter(ignored) if each.is_write}
+
+    def _rekeys(self, write: _Action) -> bool:
+        if write.verb == "INSERT":
+            return write.is_indirect
+        table = self._tables.get(write.table)
+        key = None if table is None else table.rowid_column
+        return key is not None and write.column in ("rowid", fold(key.name))
 
     def _compile(self, text: str) -> list[_Action] | None:
         """Return all actions of a statement; None if they are not known."""

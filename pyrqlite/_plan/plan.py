@@ -23,6 +23,7 @@ from pyrqlite._plan.columns import (
 from pyrqlite._plan.counts import Counts, plan_counts
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
+from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
 from pyrqlite._plan.packed_read import PackedRead, columns_query
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
@@ -138,8 +139,13 @@ class WritePlan(Plan):
         return unkeyed_insert(self.statement, self.schema) if self.schema else None
 
     @cached_property
+    def key_changes(self) -> KeyChangesPlan:
+        """What it does to the largest keys of tables."""
+        return plan_key_changes(self.statement, self.schema)
+
+    @cached_property
     def with_key(self) -> Callable[[int, str], WritePlan]:
-        """`with_key(place, sql)` is the plan of an INSERT of one row with this SQL for its key."""
+        """`with_key(place, sql)` is the plan of an INSERT with this SQL for its first key."""
         return lru_cache(_MOST_FORMS)(partial(_with_key, self.statement, self.schema))
 
     @cached_property

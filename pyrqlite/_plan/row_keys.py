@@ -17,14 +17,18 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from pyrqlite._plan.driver_tables import ROW_KEYS
+from pyrqlite._plan.footprint import footprint
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
-from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, written_table
+from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite.types import Value
 
+SEQUENCES = "sqlite_sequence"
+# The driver gives no larger key. After the largest integer SQLite chooses keys at random.
+LARGEST_KEY = 1 << 62
 _MOST_PLACEHOLDERS = 32766
 # Part of the error if another row has the reserved key, for an INSERT that resolves conflicts.
 KEY_TAKEN = "pyrqlite:key taken"
@@ -81,12 +85,10 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     if not isinstance(insert, tree.Insert) or table is None or table.rowid_column is None:
         return None
     key = table.rowid_column.name
-    columns = (
-        insert.columns.folded if insert.columns else [fold(each.name) for each in table.insertable]
-    )
-    if not _has_plain_rows(insert, table, columns) or _may_take_other_keys(
-        insert, table, key, schema
-    ):
+    columns = inserted_columns(insert, table)
+    if not has_plain_rows(insert, table, columns):
+        return None
+    if (insert.upserts or table.triggers) and _may_take_other_keys(statement, table, schema):
         return None
 
     given = statement.placeholders.count
@@ -137,7 +139,14 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     )
 
 
-def _has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) -> bool:
+def inserted_columns(insert: tree.Insert, table: Table) -> Sequence[str]:
+    """Return the folded names of the columns that the INSERT has values for."""
+    return (
+        insert.columns.folded if insert.columns else [fold(each.name) for each in table.insertable]
+    )
+
+
+def has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) -> bool:
     """Return whether the INSERT lists rows that fit these columns. If they do not fit, SQLite words the error."""
     database = insert.target.name.schema
     if (database and database.folded != "main") or any(map(table.is_rowid, columns)):
@@ -147,18 +156,10 @@ def _has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) -
     return {len(row.items) for row in insert.rows} == {len(columns)}
 
 
-def _may_take_other_keys(insert: tree.Insert, table: Table, key: str, schema: Schema) -> bool:
+def _may_take_other_keys(statement: Statement, table: Table, schema: Schema) -> bool:
     """Return whether an upsert or a trigger may give a row a key that is reserved for another one."""
-    assigned = {
-        column.folded
-        for upsert in insert.upserts
-        for assignment in upsert.assignments
-        for column in assignment.columns
-    }
-    return not assigned.isdisjoint({fold(key), *ROWID_NAMES}) or (
-        fold(table.name) in schema.inserted_by_triggers
-        and any(trigger.fires_on("INSERT") for trigger in table.triggers)
-    )
+    found = footprint(statement, schema)
+    return found is None or fold(table.name) in found.rekeyed
 
 
 class _Slot(NamedTuple):
@@ -197,10 +198,9 @@ def _unless_taken(table: str, column: str, key: str) -> str:
 
 
 def with_key(statement: Statement, place: int, key: str) -> Statement:
-    """Return an INSERT of one row with this SQL for its key, which is NULL so far."""
+    """Return an INSERT with this SQL for the key of its first row, which is NULL so far."""
     assert isinstance(statement.tree, tree.Insert)
-    [row] = statement.tree.rows
-    cell = row.items[place]
+    cell = statement.tree.rows[0].items[place]
     if cell.has(tree.Parameter):  # it has to stay, or later ones may get other numbers
         key = f"coalesce({key}, {statement.text_of(cell)})"
     return statement.variant(splice(statement.text, [Edit(cell.start, cell.stop, key)]))
@@ -210,6 +210,17 @@ def next_key(table: Table) -> str:
     """Return SQL for a key after all that exist or are reserved."""
     reserved = f"SELECT next FROM {ROW_KEYS} WHERE name = {quote_text(fold(table.name))}"
     return f"max({_largest_key(table)} + 1, coalesce(({reserved}), 0))"
+
+
+def last_keys(table: Table, *, has_reservations: bool = True) -> str:
+    """Return the query for the largest key of a table, and the last reserved one or NULL."""
+    if table.autoincrement:
+        reserved = f"SELECT seq FROM {SEQUENCES} WHERE name = {quote_text(table.name)}"
+    elif has_reservations:
+        reserved = f"SELECT next - 1 FROM {ROW_KEYS} WHERE name = {quote_text(fold(table.name))}"
+    else:
+        reserved = "NULL"
+    return f"SELECT {_largest_key(table)}, CAST(({reserved}) AS INTEGER)"
 
 
 def _largest_key(table: Table) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pyrqlite._engine.prepare import Rows, prepare
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.transaction.keys import refuse_sequence_read
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
 from pyrqlite._engine.transaction.transaction import Transaction
@@ -41,6 +42,7 @@ def execute_in(
     )
     if kind is StatementKind.READ or is_plain:
         prepared = prepare(session, plan(statement, schema), rows, options, constant=True)
+        refuse_sequence_read(transaction, prepared.completed)
         show = read_plain_in if is_plain else read_in
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":

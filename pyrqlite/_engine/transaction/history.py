@@ -7,6 +7,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.own_keys import OwnKeys
 from pyrqlite._engine.transaction.prediction import OwnRows
 from pyrqlite._engine.transaction.steps import (
     NODE_ERRORS,
@@ -19,6 +20,7 @@ from pyrqlite._engine.transaction.steps import (
 )
 from pyrqlite._plan.access import ONLY_SCHEMA
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.row_keys import SEQUENCES
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
@@ -68,6 +70,7 @@ class History:
         self.has_read_follower = False
         # The rows that are known to exist or not, for predictions.
         self.own = OwnRows()
+        self.keys = OwnKeys()
         self._write_set: set[Region] = set()
         # The tables that writes have used, also undone ones.
         self._tables_of_writes: set[str] = set()
@@ -136,6 +139,7 @@ class History:
         self.writes.append(write)
         self.changes_schema |= write.changes_schema
         self._write_set |= access.write_set
+        self.keys.add(write.key_changes, access.write_set)
         if access.inserted is not None:
             self._write_set.add(Region.unspecified_rows(access.inserted))
         if SCHEMA not in access.write_set:  # a PRAGMA changes no rows, and DDL ends predictions
@@ -190,6 +194,7 @@ class History:
             observation.skipped = self._write_set  # a copy for each read would take too long
         self._began = self._began or monotonic()
         self.observations.append(observation)
+        self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
 
     def note_follower_read(self) -> None:
         """Note that another node than the leader may have answered a read."""
@@ -283,6 +288,7 @@ class History:
             del self.steps[savepoint.steps :], self.observations[savepoint.observations :]
         kept = self.writes[: savepoint.writes]
         self.writes, self._write_set, self.own, self.changes_schema = [], set(), OwnRows(), False
+        self.keys.forget_writes()
         for write in kept:
             self._index_write(write)
 

@@ -88,9 +88,6 @@ class Lock:
         except BaseException:
             self.abandon()
             raise
-        if lock_queue.WHOLE_DATABASE in names:
-            # Later commits then have larger keys, as in SQLite: programs count the rows before one.
-            database.row_keys.clear()
 
     def _wait_in_process(self, holder: str, timer: _LockTimer) -> Flow[None]:
         queue = self._session.database.locks

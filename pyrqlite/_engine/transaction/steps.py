@@ -12,6 +12,7 @@ from typing import Any, Literal, NamedTuple
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.prediction import Effect
 from pyrqlite._plan.access import Access, FindAccess
+from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result
@@ -144,6 +145,7 @@ class Write:
     effect: Effect | None = None
     # The column, as table.column, that the driver has given values to.
     own_key: str = ""
+    key_changes: KeyChanges = ANY_KEYS
     # The result of its dry run, if it had one.
     result: Observation | None = None
     # Every successful run has the same result, so the commit need not validate that.

@@ -7,22 +7,21 @@ from dataclasses import replace
 from functools import partial
 
 from pyrqlite._engine.batch import Batch, make_batch
-from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken, give_keys
+from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.control import rollback
+from pyrqlite._engine.transaction.keys import choose_keys
 from pyrqlite._engine.transaction.local_copy import access_in_copy
 from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.returning import makes_key, makes_rowid
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transport.io import Flow
@@ -49,12 +48,13 @@ def write_in(
     if not rows:
         return Outcome(rowcount=0)
     while True:
-        keyed = yield from _give_keys(session, transaction, plan, rows)
+        keyed = yield from choose_keys(session, transaction, plan, rows)
         try:
             outcome = yield from _attempt(session, transaction, plan.statement.text, keyed, options)
             break
         except KeyTakenError:
             session.database.row_keys.clear()
+            transaction.history.keys.last.clear()
         except IntegrityError:
             yield from transaction.check_consistent()
             raise
@@ -87,6 +87,7 @@ def _attempt(
         changes_schema=statement.kind is StatementKind.DEFINITION,
         is_dml=statement.kind is StatementKind.WRITE,
         own_key=keyed.column,
+        key_changes=keyed.plan.key_changes.bind(keyed.rows, keyed.keys),
         # Of many rows no key is shown, so it does not matter who makes them.
         is_certain=is_certain(
             statement, schema, has_own_keys=bool(keyed.keys) or not prepared.is_single
@@ -141,25 +142,6 @@ def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared)
         is_copied=True,
     )
     return batch.outcome([result])
-
-
-def _give_keys(
-    session: Session,
-    transaction: Transaction,
-    plan: WritePlan,
-    rows: Rows,
-) -> Flow[KeyedRows]:
-    """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
-    unchanged = KeyedRows(plan, rows)
-    if session.is_pipelined or transaction.history.changes_schema:
-        return unchanged
-    insert = plan.keys
-    if insert is None or not transaction.history.own.unknown_keys.isdisjoint(
-        {fold(insert.table.name), "sqlite_sequence", EVERYTHING}
-    ):
-        return unchanged
-    after = transaction.history.own.largest.get(fold(insert.table.name), 0)
-    return (yield from give_keys(session, plan, rows, after)) or unchanged
 
 
 # Predictions
@@ -243,7 +225,7 @@ def _run_write(
 ) -> Flow[Outcome]:
     """Add a write with the result of a dry run."""
     statement, schema = prepared.statement, prepared.schema
-    batch = yield from make_batch(session, prepared, options)
+    batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
     write.items = batch.items
     is_copy = keyed.plan.copies_rows and not batch.returns_rows
     has_primary_key = makes_key(statement, schema)

@@ -110,7 +110,8 @@ def test_random_inserts_with_keys_insert_the_same(data: st.DataObject) -> None:
     ],
 )
 def test_other_statements_are_left_alone(sql: str) -> None:
-    assert unkeyed_insert(parse(sql), Database(T).schema) is None
+    schema = Database(T.replace("DEFAULT 7", "UNIQUE")).schema
+    assert unkeyed_insert(parse(sql), schema) is None
 
 
 @pytest.mark.parametrize(
@@ -201,33 +202,32 @@ def test_a_new_table_of_an_old_name_begins_anew() -> None:
 
 
 class TestRanges:
-    TABLE = table(Database(T))
+    TABLE = "t"
 
     def test_are_used_up_in_order(self) -> None:
-        ranges = KeyRanges(lambda: 0.0)
+        ranges = KeyRanges()
         assert ranges.take(self.TABLE, 1, 0) is None
         ranges.put(self.TABLE, 5, 8, 3)
         assert [ranges.take(self.TABLE, 1, 0), ranges.take(self.TABLE, 2, 0)] == [5, 6]
         assert ranges.take(self.TABLE, 1, 0) is None
 
     def test_keys_up_to_a_known_one_are_left_out(self) -> None:
-        ranges = KeyRanges(lambda: 0.0)
+        ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
-        assert ranges.take(self.TABLE, 1, 5) is None
-        assert ranges.take(self.TABLE, 1, 4) == 5
+        assert ranges.take(self.TABLE, 1, 7) is None
+        assert ranges.take(self.TABLE, 1, 5) == 6
 
-    def test_end_after_a_second_and_grow_when_they_are_used_up_sooner(self) -> None:
-        now = [0.0]
-        ranges = KeyRanges(lambda: now[0])
+    def test_grow_until_they_are_dropped(self) -> None:
+        ranges = KeyRanges()
         assert ranges.size(self.TABLE, 3) == 3
         ranges.put(self.TABLE, 5, 8, 3)
         assert ranges.size(self.TABLE, 1) == 6
-        now[0] = 1.5
+        ranges.drop(self.TABLE)
         assert ranges.take(self.TABLE, 1, 0) is None
         assert ranges.size(self.TABLE, 1) == 1
 
     def test_are_forgotten(self) -> None:
-        ranges = KeyRanges(lambda: 0.0)
+        ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
         ranges.clear()
         assert ranges.take(self.TABLE, 1, 0) is None
@@ -235,7 +235,7 @@ class TestRanges:
     @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
     @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
     def test_stay_with_the_process_that_reserved_them(self) -> None:
-        ranges = KeyRanges(lambda: 0.0)
+        ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
         child = os.fork()
         if child == 0:

@@ -1,0 +1,90 @@
+"""Choose the keys of a transaction's new rows: reserved ones, SQLite's next ones, or none before the commit."""
+
+from __future__ import annotations
+
+from pyrqlite._engine.key_reservation import KeyedRows, reserve_keys, with_keys, with_next_key
+from pyrqlite._engine.prepare import Rows
+from pyrqlite._engine.session import Session, send_query
+from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._plan.driver_tables import ROW_KEYS
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.regions import Region
+from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES, last_keys
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import NotSupportedError
+
+
+def choose_keys(
+    session: Session, transaction: Transaction, plan: WritePlan, rows: Rows
+) -> Flow[KeyedRows]:
+    """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
+    if transaction.history.changes_schema or plan.keys is None or plan.keys.has_keys(rows):
+        return KeyedRows(plan, rows)
+    assert plan.schema is not None
+    insert, count = plan.keys, len(plan.keys.numbers) * len(rows)
+    if session.is_pipelined:  # nobody is told the keys
+        return with_next_key(plan, rows)
+    if not takes_keys_of_sqlite(session):
+        first = yield from _reserved_key(session, transaction, insert.table, count)
+    elif insert.may_skip_rows:  # SQLite gives the key of a skipped row to the next one
+        first = None
+    else:
+        first = yield from _key_of_sqlite(session, transaction, plan.schema, insert.table, count)
+    return KeyedRows(plan, rows) if first is None else with_keys(plan, rows, first)
+
+
+def takes_keys_of_sqlite(session: Session) -> bool:
+    """Return whether writers have the database lock. Then they need no reservation, and leave no gaps."""
+    return session.mode.like_sqlite3
+
+
+def refuse_sequence_read(transaction: Transaction, read: Plan) -> None:
+    """Raise NotSupportedError if a query would show the last reserved key in place of that of the new row."""
+    taken, schema = transaction.history.keys.taken, read.schema
+    if not taken or schema is None or SEQUENCES not in read.access.wide.tables:
+        return
+    if any(table and table.autoincrement for table in map(schema.table, taken)):
+        raise NotSupportedError(
+            "sqlite_sequence counts reserved keys, not the rows that this transaction has inserted: use "
+            "lastrowid or RETURNING, or read it before the first INSERT"
+        )
+
+
+def _reserved_key(
+    session: Session, transaction: Transaction, table: Table, count: int
+) -> Flow[int | None]:
+    """Return the first of `count` reserved keys; None if SQLite has to make them."""
+    own, name = transaction.history.keys, fold(table.name)
+    if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
+        return None
+    after = max(own.largest.get(name, 0), own.taken.get(name, 0))
+    first = yield from reserve_keys(session, table, count, after, is_recent=name in own.taken)
+    if first is not None:
+        own.taken[name] = first + count - 1
+    return first
+
+
+def _key_of_sqlite(
+    session: Session, transaction: Transaction, schema: Schema, table: Table, count: int
+) -> Flow[int | None]:
+    """Return the key that SQLite would make next; a reserved one if clients without the lock reserve keys."""
+    history, name = transaction.history, fold(table.name)
+    own = history.keys
+    if name not in own.last and name not in own.taken:
+        query = [last_keys(table, has_reservations=ROW_KEYS in schema.tables)]
+        if history.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
+            results = (yield from transaction.run_after_writes(query)).results
+        else:
+            results = (yield from send_query(session, query)).results
+        if results[0].error is not None:  # the schema is old, and the INSERT itself will tell
+            return None
+        [[largest, reserved]] = results[0].values
+        if table.autoincrement:
+            own.last[name] = max(largest, reserved or 0)
+        elif reserved is None:
+            own.last[name] = largest
+    if name not in own.last:
+        return (yield from _reserved_key(session, transaction, table, count))
+    return own.last[name] + 1 if own.last[name] < LARGEST_KEY else None

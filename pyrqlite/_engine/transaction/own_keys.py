@@ -1,0 +1,47 @@
+"""What a transaction knows about the keys of its tables."""
+
+from __future__ import annotations
+
+from pyrqlite._plan.key_changes import KeyChanges
+from pyrqlite._plan.regions import BUCKET_MASK, EVERYTHING, Partition, Region
+
+
+class OwnKeys:
+    """The keys that the next new row of each table has to follow. Names of tables are folded."""
+
+    def __init__(self) -> None:
+        # The largest key that the writes have given.
+        self.largest: dict[str, int] = {}
+        # The last reserved key that it has taken. It was larger than all committed ones.
+        self.taken: dict[str, int] = {}
+        # Under the database lock: the key before SQLite's next one, as long as that is known.
+        self.last: dict[str, int] = {}
+        # The program has seen sqlite_sequence, which a reservation would change.
+        self.has_read_sequences = False
+        self._unknown: set[str] = set()
+
+    def are_known(self, table: str) -> bool:
+        """Return whether no write may have given the table a key above `largest`."""
+        return self._unknown.isdisjoint((table, EVERYTHING))
+
+    def add(self, changes: KeyChanges, write_set: frozenset[Region]) -> None:
+        """Note a write."""
+        self._unknown |= changes.unknown
+        if (table := changes.table) is not None:
+            self.largest[table] = max(self.largest.get(table, 0), changes.largest)
+            if table in self.last:
+                self.last[table] = max(self.last[table], changes.largest)
+        self.last = {
+            table: key
+            for table, key in self.last.items()
+            if changes.unknown.isdisjoint((table, EVERYTHING))
+            and (table not in changes.reduced or write_set.isdisjoint(_regions_of(table, key)))
+        }
+
+    def forget_writes(self) -> None:
+        """Forget all that follows from writes, since some are undone."""
+        self.largest, self.last, self._unknown = {}, {}, set()
+
+
+def _regions_of(table: str, key: int) -> tuple[Region, Region]:
+    return Region.unspecified_rows(table), Partition.by_key(table).region(key & BUCKET_MASK)
