@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from sqlalchemy import BinaryExpression, event, exc, pool, util
@@ -108,6 +108,30 @@ class DriverTimestamp(DATETIME):
         return None if _driver_converts(dialect) else super().result_processor(dialect, coltype)
 
 
+class _InsertedKeys(Sequence[Any]):
+    """The primary key of one new row, as a list that reads `lastrowid` only when it is used.
+
+    For an upsert in a transaction `lastrowid` takes a request, and makes the inserts of others a conflict.
+    """
+
+    def __init__(self, make_key: Callable[..., Any], parameters: Any, cursor: DBAPICursor) -> None:
+        self._make_key, self._parameters, self._cursor = make_key, parameters, cursor
+
+    def __len__(self) -> int:
+        return 1
+
+    def __getitem__(self, index: Any) -> Any:
+        key = self._make_key(None, self._parameters)
+        if None in key:
+            key = self._make_key(self._cursor.lastrowid, self._parameters)
+        return [key][index]
+
+    def __eq__(self, other: object) -> bool:
+        return list(self) == other
+
+    __hash__ = None  # type: ignore[assignment]  # as for a list
+
+
 class RqliteExecutionContext(SQLiteExecutionContext):
     """Creates cursors with the execution options of a statement."""
 
@@ -126,6 +150,11 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         """Raise NotSupportedError for a step of Alembic's batch mode that would lose rows."""
         if self.isddl and self.compiled is not None:
             check_ddl(self.root_connection, self.compiled.statement)
+
+    def _setup_ins_pk_from_lastrowid(self) -> Sequence[Any]:
+        compiled: Any = self.compiled
+        make_key = compiled._inserted_primary_key_from_lastrowid_getter
+        return _InsertedKeys(make_key, self.compiled_parameters[0], self.cursor)
 
     def fetchall_for_returning(self, cursor: DBAPICursor) -> Sequence[Any]:
         """Return the rows of a RETURNING.

@@ -184,6 +184,24 @@ class TestKeys:
             assert connection.execute(sa.update(Book).values(price=2)).rowcount == 1
             assert connection.execute(sa.delete(Author).where(Author.id == 99)).rowcount == 0
 
+    def test_rowid_is_asked_for_only_if_the_program_needs_it(self, engine: Engine) -> None:
+        metadata = MetaData()
+        big = Table("big", metadata, Column("id", sa.BigInteger, primary_key=True))
+        key = Column("id", sa.Integer, primary_key=True)
+        tag = Table("tag", metadata, key, Column("name", sa.Text, unique=True))
+        metadata.create_all(engine)
+        add_tag = upsert(tag).on_conflict_do_update(index_elements=["name"], set_={"name": "z"})
+        with engine.begin() as first, engine.begin() as second:  # neither is a conflict
+            for number, connection in enumerate((first, second), 10):
+                result = connection.execute(insert(big).values(id=number))
+                assert result.inserted_primary_key_rows == [(number,)]
+                connection.execute(add_tag.values(name=str(number)))
+        with engine.begin() as connection:
+            told = connection.execute(add_tag.values(name="new"))
+        with engine.connect() as connection:
+            stored = connection.execute(select(key).where(tag.c.name == "new")).one()
+        assert told.inserted_primary_key == stored
+
     def test_autoincrement_never_gives_a_key_twice(self, engine: Engine) -> None:
         table = Table(
             "t", MetaData(), Column("id", sa.Integer, primary_key=True), sqlite_autoincrement=True
