@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pyrqlite._engine.batch import Batch
-from pyrqlite._engine.outcome import ConnectionState
+from pyrqlite._engine.outcome import ConnectionState, Outcome
 from pyrqlite._plan.counts import NO_ROWID, Counts, needs_own_rowid, set_rowid, writes_internally
 from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -67,8 +66,9 @@ class ScriptState:
             return
         for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
             if isinstance(counts, Counts):
-                batch = Batch([], makes_rowid=counts.may_insert and not counts.is_ambiguous)
-                outcome = batch.outcome([result])
+                outcome = Outcome(rowcount=result.rows_affected)
+                if counts.may_insert and not counts.is_ambiguous and outcome.rowcount:
+                    outcome.lastrowid = result.last_insert_id  # None if the answer was lost
                 outcome.infer_changes(counts, 1)
                 outcome.infer_rowid(counts)
                 state.note(outcome)

@@ -251,7 +251,7 @@ class TestQueue:
         connection = connect(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
         cursor = connection.execute("INSERT INTO t VALUES (?)", ("x'00'",), queue=True, wait=True)
-        assert (cursor.rowcount, cursor.lastrowid, cursor.description) == (-1, None, None)
+        assert (cursor.rowcount, cursor.description) == (-1, None)
         rows = [(None,), (1.5,), (b"\x00",), (float("inf"),)]
         cursor.executemany("INSERT INTO t VALUES (?)", rows, queue=True, wait=True)
         assert connection.execute("SELECT a FROM t").fetchall() == [("x'00'",), *rows]

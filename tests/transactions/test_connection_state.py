@@ -9,8 +9,10 @@ import apsw
 import pytest
 
 from pyrqlite import Connection, DatabaseError, NotSupportedError, SerializationError
-from tests.transactions.clients import Connect, counting, query
-from tests.worlds import SYNC, World
+from pyrqlite._transport.io import Request, Response
+from pyrqlite.node import Node
+from tests.transactions.clients import Connect, Counting, counting, query
+from tests.worlds import SYNC, World, replace_transport
 
 SCHEMA = """
     CREATE TABLE user (id INTEGER PRIMARY KEY, name UNIQUE, n CHECK (n < 9));
@@ -40,6 +42,14 @@ WRITES: list[tuple[str, list[Any], tuple[str, ...]]] = [
     ("INSERT INTO docs VALUES ('e', 1)", [()], (TOTAL,)),
     ("INSERT INTO words VALUES ('apple')", [()], (TOTAL,)),
 ]
+
+
+class Twice(Counting):
+    """A transport that sends each request twice, and drops the first answer."""
+
+    def send(self, node: Node, request: Request) -> Response:
+        super().send(node, request)
+        return super().send(node, request)
 
 
 @pytest.fixture(autouse=True)
@@ -92,6 +102,35 @@ def test_nothing_is_known_after_a_queued_write(other: Connection) -> None:
             with pytest.raises(NotSupportedError, match="not known"):
                 run(f"INSERT INTO pair VALUES ({function}(), 1)")
     assert query(other, "SELECT * FROM pair") == []
+
+
+@pytest.mark.parametrize(
+    ("method", "sql", "expected"),
+    [
+        ("execute", "INSERT INTO user VALUES (5, 'bob', 0) ON CONFLICT DO UPDATE SET n = 1", 5),
+        ("execute", "INSERT INTO user VALUES (5, 'ann', 0) ON CONFLICT DO UPDATE SET n = 1", 40),
+        ("execute", "INSERT INTO doc VALUES ('a', 1), ('b', 1)", None),
+        ("executescript", "INSERT INTO doc VALUES ('a', 1)", None),
+    ],
+)
+def test_rowid_of_a_write_that_arrives_twice(
+    method: str, sql: str, expected: int | None, connect: Connect
+) -> None:
+    connection = connect(autocommit=True, exactly_once=True)
+    connection.execute("INSERT INTO user VALUES (40, 'ann', 0)")
+    replace_transport(connection, Twice)
+    getattr(connection, method)(sql)
+    if expected is None:
+        with pytest.raises(NotSupportedError, match="not known"):
+            connection.execute("SELECT last_insert_rowid()")
+    else:
+        assert query(connection, "SELECT last_insert_rowid()") == [(expected,)]
+
+
+def test_key_in_a_table_of_the_same_transaction(one: Connection) -> None:
+    with one.transaction():
+        one.execute("CREATE TABLE fresh (id INTEGER PRIMARY KEY, a)")
+        assert one.execute("INSERT INTO fresh (a) VALUES (1)").lastrowid == 1
 
 
 def test_value_that_changes_with_each_row_is_refused(other: Connection) -> None:
