@@ -58,6 +58,11 @@ class Access(NamedTuple):
     inserted: str | None = None  # the table of a single new row whose key SQLite makes
 
     @property
+    def has_known_tables(self) -> bool:
+        """Whether `tables` lists them."""
+        return EVERYTHING not in self.tables
+
+    @property
     def wide(self) -> frozenset[Region]:
         """The read set for any row of its tables."""
         if EVERYTHING in self.tables:

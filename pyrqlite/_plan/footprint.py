@@ -15,6 +15,7 @@ from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.pragma import CHECKING_TABLES
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.statement import Statement
 
@@ -138,6 +139,8 @@ class Footprints:
     def _sources(self, name: str) -> Iterable[str]:
         """Return the tables that a table depends on without an action that SQLite reports."""
         table = self._tables.get(name)
+        if name in CHECKING_TABLES:
+            return self._tables
         if name == "sqlite_sequence":
             return [other for other, table in self._tables.items() if table.autoincrement]
         if table is not None and table.kind == "virtual":  # its arguments may name others

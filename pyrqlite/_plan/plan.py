@@ -24,10 +24,11 @@ from pyrqlite._plan.counts import Counts, plan_counts
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
+from pyrqlite._plan.ordinary import is_ordinary, is_volatile, promises_order
 from pyrqlite._plan.packed_read import PackedRead, columns_query
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
-from pyrqlite._plan.syntax import promises_order, resolution
+from pyrqlite._plan.syntax import resolution
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind
@@ -92,6 +93,16 @@ class Plan:
         """The tables that it reads and writes, and how values narrow them to regions."""
         return plan_access(self.statement, self.schema)
 
+    @cached_property
+    def is_ordinary(self) -> bool:
+        """Whether a commit can rely on its regions, without a replay."""
+        return is_ordinary(self.statement.tree, self.schema, self.access.wide)
+
+    @cached_property
+    def is_volatile(self) -> bool:
+        """Whether it may show or store something else each time, although the data are the same."""
+        return is_volatile(self.statement.tree, self.schema, self.access.wide)
+
     def access_for(self, rows: Sequence[Sequence[Value]], schema: Schema | None) -> Access:
         """Return the access for these rows of values, by its own schema or a later one."""
         current = self if schema is self.schema else self.of(self.statement, schema)
@@ -127,7 +138,7 @@ class ReadPlan(Plan):
     @cached_property
     def is_ordered(self) -> bool:
         """Whether a repetition has to return the rows in the same order."""
-        return promises_order(self.statement) and not self.calls.is_random
+        return promises_order(self.statement.tree, self.schema) and not self.calls.is_random
 
 
 class WritePlan(Plan):

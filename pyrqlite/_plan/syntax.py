@@ -59,9 +59,3 @@ def resolution(statement: Statement) -> str:
                 "",
             )
     return ""
-
-
-def promises_order(statement: Statement) -> bool:
-    """Return whether the program may rely on the order of the rows. Of unknown syntax that is assumed."""
-    query = statement.tree
-    return not isinstance(query, tree.Query) or bool(query.order)

@@ -59,6 +59,8 @@ _ANSWERING = words(
 _SEEING_WRITES = words(
     "application_id defer_foreign_keys foreign_key_check integrity_check quick_check user_version"
 )
+# These table-valued functions read the rows of any table.
+CHECKING_TABLES = words("pragma_foreign_key_check pragma_integrity_check pragma_quick_check")
 _SHOWING_SCHEMA = words(
     """
     application_id foreign_key_list index_info index_list index_xinfo table_info table_list table_xinfo user_version
@@ -151,6 +153,13 @@ def answers_when_set(statement: Statement) -> bool:
 def shows_schema(statement: Statement) -> bool:
     """Return whether this PRAGMA shows a part of the schema, or a number that the application keeps with it."""
     return pragma_name(statement) in _SHOWING_SCHEMA
+
+
+def shows_connection(table: str) -> bool:
+    """Return whether a table-valued function describes a connection or its file, and not the data."""
+    if table.startswith("pragma_"):
+        return table not in CHECKING_TABLES and table.removeprefix("pragma_") not in _SHOWING_SCHEMA
+    return table == "dbstat"
 
 
 def sees_writes(statement: Statement) -> bool:

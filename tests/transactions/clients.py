@@ -58,6 +58,7 @@ def without_assertions() -> Iterator[None]:
     with (
         mock.patch.object(History, "observed", return_value={}),
         mock.patch.object(History, "is_consistent", True),
+        mock.patch("pyrqlite._engine.transaction.commit.needs_replay", return_value=False),
         mock.patch.object(History, "age", 0.0),
         mock.patch.object(History, "change_in", return_value=None),
     ):

@@ -254,7 +254,6 @@ def test_a_write_after_an_old_read_takes_no_lock(
     one.execute("BEGIN")
     assert count(one) == 0
     other.execute("INSERT INTO t(id) VALUES (1)")
-    assert one.execute("SELECT id FROM t").fetchall() == [(1,)]
     with pytest.raises(OperationalError, match="database is locked"):
         one.execute("INSERT INTO t(id) VALUES (1)")
     stranger = connect(isolation_level="", lock_timeout=0, max_redirects=8)

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from time import monotonic
 
-from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
 from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.locks import Lock
+from pyrqlite._engine.transaction.replay import repeat, replay
 from pyrqlite._engine.transaction.rowids import needs_reset, note_rowids
 from pyrqlite._engine.transaction.steps import Observation
 from pyrqlite._engine.write import check_all
 from pyrqlite._plan.driver_tables import QUEUE
-from pyrqlite._plan.regions import SCHEMA
+from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite._transport.io import Flow
@@ -50,10 +51,9 @@ class Commit:
         Raises SerializationError if the transaction would read something else now; then nothing is applied.
         """
         if not self._history.writes:
-            yield from _validate_reads(self._session, self._history)
+            yield from make_consistent(self._session, self._history)
             yield from self._lock.release()
             return
-        yield from _repeat_reads(self._session, self._unversioned_reads())
         yield from self._apply_and_unlock()
         if self._history.changes_schema:
             self._session.database.expire_schema()
@@ -64,11 +64,27 @@ class Commit:
         if history.age <= _MAX_UNCHECKED_SECONDS and not history.has_read_follower:
             return []
         tracked = frozenset() if schema is None or history.has_read_follower else schema.tracked
+        recently = monotonic() - _MAX_UNCHECKED_SECONDS
         return [
             each
             for each in history.observations
-            if each.after is None and not each.is_random and each.access.tables - tracked
+            if each.is_repeatable
+            and each.access.tables - tracked
+            and not (each.follows_writes and each.seen_at > recently)
         ]
+
+    def _validated_read_set(self, *, is_first: bool) -> Flow[dict[Region, int]]:
+        """Compare what is in doubt, and return the versions that the commit has to assert."""
+        session, history = self._session, self._history
+        due = self._unversioned_reads() if is_first else (yield from _outdated(session, history))
+        if not needs_replay(history):
+            yield from repeat(session, history, due)
+            return history.observed()
+        time = yield from replay(session, history, due)
+        regions = {EVERYTHING}
+        for step in history.statements:
+            regions |= step.access.wide if step.access.has_known_tables else step.access.read_set
+        return dict.fromkeys(regions, time) | history.observed()
 
     def _apply_and_unlock(self) -> Flow[None]:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
@@ -121,11 +137,8 @@ class Commit:
                 if attempt >= _ATTEMPTS_BEFORE_HOLD:
                     yield from _send_hold(session, versions.hold(session.database.clock.next()))
                     has_hold = True
-                if attempt:
-                    yield from validate(session, history)
-                notes = checked_notes(
-                    session, history.write_set, history.observed(), waits=not has_hold
-                )
+                observed = yield from self._validated_read_set(is_first=not attempt)
+                notes = checked_notes(session, history.write_set, observed, waits=not has_hold)
                 with suppress(NewerError):
                     answer = yield from send_write(
                         session,
@@ -154,22 +167,44 @@ def _send_hold(session: Session, item: Item) -> Flow[None]:
         yield from send_repeatable(session, [item])
 
 
-def _validate_reads(session: Session, history: History) -> Flow[None]:
+def needs_replay(history: History) -> bool:
+    """Return whether the commit has to run the transaction again, since regions may not cover what it has seen."""
+    return not all(step.is_ordinary for step in history.statements)
+
+
+def make_consistent(session: Session, history: History) -> Flow[None]:
     """Raise SerializationError if the reads could not have been made at one moment."""
+    repeated: set[Observation] = set()
     for _ in range(_MOST_ATTEMPTS):
-        if history.is_consistent or not (yield from validate(session, history)):
+        if history.is_consistent:
             return
+        items = [versions.CLOCK, history.read_set.probe()]
+        clock, probed = (yield from send_query(session, items, "linearizable")).results
+        newer = history.read_set.confirm(probed.check(), session.database.clock.read(clock))
+        due = (
+            (yield from _outdated(session, history))
+            if EVERYTHING in newer
+            else history.affected(newer)
+        )
+        # Failed writes cannot share a request, so on a busy table they never share a time. Their results were
+        # the same before and after the last read.
+        if not due or (repeated.issuperset(due) and any(each.is_error for each in due)):
+            return
+        yield from repeat(session, history, due)
+        repeated.update(due)
     raise SerializationError(_TOO_BUSY)
 
 
-def validate(session: Session, history: History) -> Flow[bool]:
-    """Repeat the reads that others may have changed, and return whether there are any.
+def validate(session: Session, history: History) -> Flow[None]:
+    """Repeat the reads that others may have changed. Raises SerializationError if a result has changed."""
+    yield from repeat(session, history, (yield from _outdated(session, history)))
 
-    Raises SerializationError if the result of one has changed.
-    """
+
+def _outdated(session: Session, history: History) -> Flow[list[Observation]]:
+    """Return the observations with a newer region. Raises SerializationError if the schema means something else."""
     observed = history.observed()
     if not observed:
-        return False
+        return []
     answer = yield from send_query(session, [versions.newer_names(observed)], "linearizable")
     newer = [row[0] for row in answer.results[0].check().values]
     if SCHEMA in newer:
@@ -181,21 +216,4 @@ def validate(session: Session, history: History) -> Flow[bool]:
             raise SerializationError(
                 "another client has changed the schema of what this transaction uses: run the transaction again"
             )
-    yield from _repeat_reads(session, history.affected(newer))
-    return bool(newer)
-
-
-def _repeat_reads(session: Session, observations: Sequence[Observation]) -> Flow[None]:
-    """Repeat these observations. Raises SerializationError if the result of one has changed."""
-    reads = [each for each in observations if each.after is None]
-    if reads:
-        items = [versions.CLOCK, *(item for each in reads for item in each.items)]
-        answer = yield from send_query(session, items)
-        time, results = session.database.clock.read(answer.results[0]), answer.results[1:]
-        for each in reads:
-            each.revalidate(time, results[: len(each.items)])
-            results = results[len(each.items) :]
-    for each in observations:
-        if each.after is not None:
-            found = yield from dry_run(session, [*each.after, *each.items])
-            each.revalidate(found.time, found.results[len(each.after) :])
+    return history.affected(newer)

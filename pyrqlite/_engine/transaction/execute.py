@@ -8,7 +8,7 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import refuse_sequence_read
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
-from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.transaction import Status, Transaction
 from pyrqlite._engine.transaction.write import write_in
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import ignores_schema
@@ -16,7 +16,7 @@ from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import NotSupportedError, OperationalError
+from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 
 
 def execute_in(
@@ -28,6 +28,29 @@ def execute_in(
 ) -> Flow[Outcome]:
     """Run one statement as part of a transaction."""
     transaction.check_usable()
+    try:
+        outcome = yield from _execute(session, transaction, statement, rows, options)
+    except DatabaseError as error:
+        # An error of SQLite tells something about the data too.
+        if (
+            error.sqlite_errorname
+            and transaction.status is Status.ACTIVE
+            and transaction.shows_one_state()
+        ):
+            yield from transaction.check_consistent()
+        raise
+    if transaction.shows_one_state():
+        yield from transaction.check_consistent()
+    return outcome
+
+
+def _execute(
+    session: Session,
+    transaction: Transaction,
+    statement: Statement,
+    rows: Rows,
+    options: CallOptions,
+) -> Flow[Outcome]:
     if options.queue:
         raise NotSupportedError(
             "a queued write cannot be part of a transaction: use an autocommit connection"

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import OwnKeys
 from pyrqlite._engine.transaction.prediction import OwnRows
+from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
     NODE_ERRORS,
     Digest,
@@ -18,7 +19,7 @@ from pyrqlite._engine.transaction.steps import (
     Step,
     Write,
 )
-from pyrqlite._plan.access import ONLY_SCHEMA
+from pyrqlite._plan.access import ONLY_SCHEMA, Access
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
 from pyrqlite._protocol.messages import Item, Result
@@ -62,6 +63,9 @@ class History:
         self.writes: list[Write] = []
         # What the commit validates: reads, errors, and what the results of writes rest on.
         self.observations: list[Observation] = []
+        # The regions that the observations depend on, and the observations of each region.
+        self.read_set = ReadSet()
+        self._readers: dict[Region, dict[Observation, None]] = {}
         # The savepoints that are set, the innermost last.
         self.savepoints: list[Savepoint] = []
         # One of `writes` is DDL.
@@ -72,6 +76,10 @@ class History:
         self.own = OwnRows()
         self.keys = OwnKeys()
         self._write_set: set[Region] = set()
+        # The tables into which each run of the writes may store other values.
+        self._volatile_tables: set[str] = set()
+        # So many of `writes` have been part of a dry run.
+        self._followed_writes = 0
         # The tables that writes have used, also undone ones.
         self._tables_of_writes: set[str] = set()
         # The schemas that statements were planned with, and the time of the oldest.
@@ -96,6 +104,7 @@ class History:
 
     def add_read(self, observation: Observation) -> None:
         """Append a read."""
+        observation.is_ordinary &= not self.changes_schema
         self.steps.append(observation)
         self.observe(observation)
         self._compact()
@@ -104,6 +113,7 @@ class History:
         """Append a failed statement: the program may act on its error. The cause is the schema, or any row."""
         if error.sqlite_errorname in NODE_ERRORS:
             return
+        observation.is_error = True
         # If the local SQLite understands the statement, a trigger may have raised an error of this class.
         if isinstance(error, ProgrammingError) and EVERYTHING in observation.access.tables:
             observation.find_access, observation.access = lambda _: ONLY_SCHEMA, ONLY_SCHEMA
@@ -115,17 +125,52 @@ class History:
         """Append a successful write."""
         self.steps.append(write)
         self._tables_of_writes |= write.access.tables
+        if write.result is not None:
+            self._followed_writes = len(self.writes)
+        if write.is_volatile or (write.is_dml and self.shows_volatile(write.access)):
+            self._volatile_tables |= write.access.written
         self._index_write(write)
+
+    def shows_volatile(self, access: Access) -> bool:
+        """Return whether a statement after the writes may see values that differ in each run."""
+        if EVERYTHING in self._volatile_tables or not access.has_known_tables:
+            return bool(self._volatile_tables)
+        return not self._volatile_tables.isdisjoint(access.tables)
+
+    def steps_with(self, observations: Iterable[Observation]) -> list[Step]:
+        """Return the steps without other reads and errors than these."""
+        wanted = set(observations)
+        steps: list[Step] = []
+        for step in self.steps:
+            if isinstance(step, Write) and step.trial is not None and step.trial in wanted:
+                steps.append(step.trial)
+            if not isinstance(step, Observation) or step in wanted:
+                steps.append(step)
+        return steps
+
+    def steps_until(self, observations: Iterable[Observation]) -> list[Step]:
+        """Return the same, up to the last of these observations."""
+        wanted = set(observations)
+        steps = self.steps_with(wanted)
+        while (steps[-1].result if isinstance(steps[-1], Write) else steps[-1]) not in wanted:
+            steps.pop()
+        return steps
+
+    @property
+    def statements(self) -> list[Observation | Write]:
+        """The steps that use data."""
+        return [step for step in self.steps if not isinstance(step, SavepointStep)]
 
     def note_told(self, rows: ObservedRows) -> None:
         """Note what the program is told of the last write."""
         self.writes[-1].told = Digest.of(rows, is_ordered=True)
+        self.writes[-1].rowcount = rows[0][0]
 
     def _compact(self) -> None:
         """Replace very many reads by their read set. A change in that is then a conflict, without a comparison."""
         if len(self.steps) <= _MOST_READ_ONLY_STEPS or self.writes or self._tables_of_writes:
             return
-        self._compacted = self._read_set()
+        self._compacted, self._readers = {**self.read_set.times}, {}
         names = [savepoint.name for savepoint in self.savepoints]
         self.steps, self.observations, self.savepoints = [], [], []
         self.own, self._schemas = OwnRows(), set()
@@ -175,7 +220,7 @@ class History:
         for write in self.writes:
             own = results[place : place + len(write.items)]
             place += len(write.items)
-            if write.result is not None:
+            if write.result is not None and write.result.is_repeatable:
                 try:
                     write.result.check(own)
                 except SerializationError as error:
@@ -186,7 +231,8 @@ class History:
 
     def observe(self, observation: Observation) -> None:
         """Have the commit validate a result."""
-        if observation.after is not None:
+        if observation.follows_writes:
+            self._followed_writes = len(self.writes)
             read_sets = (write.access.read_set for write in self.writes)
             observation.read_before = frozenset[Region]().union(*read_sets)
             observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
@@ -195,6 +241,32 @@ class History:
         self._began = self._began or monotonic()
         self.observations.append(observation)
         self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
+        self._index_reads(observation)
+
+    def _index_reads(self, observation: Observation) -> None:
+        own, time = observation.times, observation.time
+        regions = (EVERYTHING, *observation.reads)
+        self.read_set.add(
+            {each: time if own is None else own.get(each, time) for each in regions}, time
+        )
+        observation.indexed.update(regions)
+        for region in regions:
+            self._readers.setdefault(region, {})[observation] = None
+
+    def note_repeated(self, observations: Sequence[Observation]) -> None:
+        """Bring the read set up to date with observations that were validated."""
+        for observation in observations:
+            self._index_reads(observation)  # it may have met other rows
+        for region in set[Region]().union(*(each.indexed for each in observations)):
+            self._renew(region)
+
+    def _renew(self, region: Region) -> None:
+        """Give a region the time of its oldest reader."""
+        readers = self._readers.get(region)
+        if readers and region not in self._compacted:
+            old = self.read_set.times[region]
+            if all(each.times is None and each.time > old for each in readers):
+                self.read_set.renew(region, min(each.time for each in readers))
 
     def note_follower_read(self) -> None:
         """Note that another node than the leader may have answered a read."""
@@ -207,9 +279,8 @@ class History:
 
     @property
     def is_consistent(self) -> bool:
-        """Whether all observations were made at one time, so that there is no read skew."""
-        times = {each.time for each in self.observations} | {*self._compacted.values()}
-        return len(times) <= 1
+        """Whether all observations hold at one time, so that there is no read skew."""
+        return self.read_set.is_consistent
 
     def observed(self) -> dict[Region, int]:
         """Return the read set and the schema, each region with the earliest time at which it was read."""
@@ -219,8 +290,7 @@ class History:
         return times
 
     def _read_set(self) -> dict[Region, int]:
-        times = {**self._compacted}
-        _add_times(times, self.observations)
+        times = {**self.read_set.times}
         if len(times) > _MOST_REGIONS:
             return dict.fromkeys((ANYTHING, EVERYTHING), min(times.values()))
         return times
@@ -236,7 +306,13 @@ class History:
             )
         if depends_on_all:
             return self.observations
-        return [each for each in self.observations if not regions.isdisjoint(each.reads)]
+        return [
+            *{
+                each: None
+                for name in sorted(regions)
+                for each in self._readers.get(Region(name), ())
+            }
+        ]
 
     # The schema
 
@@ -282,10 +358,22 @@ class History:
         del self.savepoints[self._depth_of(name) + 1 :]
         savepoint = self.savepoints[-1]
         if self.isolation is Isolation.SERIALIZABLE:
+            # Nothing rests on these writes of a pipeline. They have never run, and might fail in a replay.
+            unseen = self.writes[max(savepoint.writes, self._followed_writes) :]
+            unrun = {write for write in unseen if not write.is_observed}
+            self.steps[savepoint.steps :] = [
+                step for step in self.steps[savepoint.steps :] if step not in unrun
+            ]
             self._observe_undone_writes(savepoint)
             self.steps.append(SavepointStep("ROLLBACK TO", name))
         else:
             del self.steps[savepoint.steps :], self.observations[savepoint.observations :]
+            self.read_set, self._readers = ReadSet(), {}
+            if self._compacted:
+                self.read_set.add(self._compacted, min(self._compacted.values()))
+            for observation in self.observations:
+                self._index_reads(observation)
+        self._followed_writes = min(self._followed_writes, savepoint.writes)
         kept = self.writes[: savepoint.writes]
         self.writes, self._write_set, self.own, self.changes_schema = [], set(), OwnRows(), False
         self.keys.forget_writes()
@@ -301,18 +389,12 @@ class History:
             if write.is_certain and write.result is not None:
                 self.observe(write.result)
         for observation in self.observations[savepoint.observations :]:
-            observation.is_wide |= bool(observation.access.write_set)
+            if observation.access.write_set and not observation.is_wide:
+                observation.is_wide = True
+                self._index_reads(observation)
 
     def _depth_of(self, name: str) -> int:
         for depth in reversed(range(len(self.savepoints))):
             if self.savepoints[depth].name == fold(name):
                 return depth
         raise InvalidStatementError(f"no such savepoint: {name}")
-
-
-def _add_times(times: dict[Region, int], observations: Iterable[Observation]) -> None:
-    for observation in observations:
-        own, time = observation.times, observation.time
-        for region in (EVERYTHING, *observation.reads):
-            seen = time if own is None else own[region]
-            times[region] = min(seen, times.get(region, seen))

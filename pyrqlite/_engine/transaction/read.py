@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from pyrqlite._engine.dry_run import DryRun
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, ObservedRows
 from pyrqlite._engine.transaction.transaction import Transaction
@@ -20,7 +22,7 @@ from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
 from pyrqlite._plan.packed_read import unpack_columns
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, Region
-from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.io import Flow, RequestKind
@@ -32,6 +34,23 @@ def read_in(
 ) -> Flow[Outcome]:
     """Run a query as part of a transaction."""
     return _Read(session, transaction, prepared).run(options)
+
+
+def validates_own_rows(history: History) -> bool:
+    """Return whether a read of what the transaction has written is validated even at READ COMMITTED.
+
+    Other databases lock these rows. Without that, two clients run `n = n + 1` and read the same n. Rows that were
+    only inserted depend on nothing that others could change.
+    """
+    return any(write.access.read_set for write in history.writes)
+
+
+def _after_writes(transaction: Transaction, items: Sequence[Item]) -> Flow[DryRun]:
+    """Run a read after the writes. Its clock is the one before them: on a tracked table they move it."""
+    found = yield from transaction.run_after_writes(items)
+    if items[0] == versions.CLOCK:
+        found.results[0].check().values[0][0] = found.time
+    return found
 
 
 class _Read:
@@ -62,8 +81,10 @@ class _Read:
             outcome = yield from self._without_writes(snapshot, options)
             if outcome is None:
                 is_changed = True
+                self._is_observed |= validates_own_rows(self._history)
+                snapshot = Snapshot([versions.CLOCK, *self._key_items] if self._is_observed else ())
                 outcome = yield from read_rows(
-                    session, self._query, transaction.run_after_writes, snapshot
+                    session, self._query, partial(_after_writes, transaction), snapshot
                 )
         except DatabaseError as error:
             if self._is_observed and any(result.error for _, result in snapshot.answered):
@@ -73,7 +94,7 @@ class _Read:
                 self._history.add_error(observation, error)
             raise
         if self._is_observed:
-            self._record(outcome, snapshot, is_changed)
+            self._record(outcome, snapshot, is_changed, options)
         return outcome
 
     def _new_snapshot(self) -> Snapshot:
@@ -109,10 +130,13 @@ class _Read:
                 return None
         return outcome
 
-    def _record(self, outcome: Outcome, snapshot: Snapshot, is_changed: bool) -> None:
+    def _record(
+        self, outcome: Outcome, snapshot: Snapshot, is_changed: bool, options: CallOptions
+    ) -> None:
         database, history, prepared = self._session.database, self._history, self._prepared
         long_reals = not database.capabilities.has_exact_json_reals
         plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
+        is_by_key = not self._key_items and self._access.read_set != self._access.wide
         observation = Observation(
             prepared.original.text,
             self._find_access,
@@ -122,9 +146,13 @@ class _Read:
             rows=outcome.rows,
             items=[*self._key_items, item(plan.repetition(width, long_reals), prepared.values)],
             read=partial(_repeated_rows, width),
-            after=history.items if is_changed else None,
+            follows_writes=is_changed,
             is_ordered=plan.is_ordered,
-            is_random=plan.calls.is_random,
+            is_ordinary=prepared.completed.is_ordinary,
+            is_volatile=prepared.completed.is_volatile
+            or (not options.freeze and bool(plan.calls.all))
+            or (is_changed and history.shows_volatile(self._access)),
+            is_partial=not (self._is_serializable or prepared.original.locks or is_by_key),
             times=snapshot.times,
         )
         history.add_read(observation)
@@ -145,10 +173,15 @@ def _read_stored(
     """Run a query without the writes of the transaction."""
     if session.has_conflicted:  # a follower may be late, and cause the same conflict again
         options = options.replace(level="strong", freshness=None, freshness_strict=False)
+    count = len(snapshot.items)
+    if count:
+        snapshot.items = [*snapshot.items, *transaction.probes()]
     try:
         return (yield from reader(session, query, options, snapshot))
     finally:
         if snapshot.answered:
+            if probed := snapshot.results[count:]:
+                transaction.confirm(probed, session.database.clock.read(snapshot.results[0]))
             if not options.read_kind.led:
                 transaction.history.note_follower_read()
             if snapshot.results and options.read_kind is RequestKind.READ:
@@ -185,7 +218,7 @@ def read_plain_in(
         transaction.history.writes and sees_writes(statement)
     )
     if is_changed:
-        run = transaction.run_after_writes
+        run = partial(_after_writes, transaction)
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)
     else:
@@ -218,7 +251,7 @@ def _answer_in(
         _errors_or_rows(results),
         items,
         _errors_or_rows,
-        transaction.history.items if is_changed else None,
+        follows_writes=is_changed,
     )
 
 

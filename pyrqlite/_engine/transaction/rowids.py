@@ -17,6 +17,8 @@ from pyrqlite._plan.counts import NO_ROWID, set_rowid
 from pyrqlite._protocol.messages import Result
 from pyrqlite._transport.io import Flow
 
+_TRIAL = "_pyrqlite_trial"
+
 
 def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
@@ -34,16 +36,23 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     transaction.check_usable()
     write = history.writes[place]
     after = [item for each in history.writes[:place] for item in each.items]
-    lead = set_rowid()
-    items = [*lead, *write.items, "SELECT last_insert_rowid()"]
+    lead = [f"SAVEPOINT {_TRIAL}", *set_rowid()]
+    items = [
+        *lead,
+        *write.items,
+        f"ROLLBACK TO {_TRIAL}",
+        f"RELEASE {_TRIAL}",
+        "SELECT last_insert_rowid()",
+    ]
     found = yield from dry_run(session, [*after, *items])
     transaction.check_usable()
     earlier, own = found.results[: len(after)], found.results[len(after) :]
     if error := history.failure_in([*earlier, *own[len(lead) :]]):
         yield from transaction.abort(error)
         raise error
-    observation = write.observation(found.time, items, _last_row, own, after)
+    observation = write.observation(found.time, items, _last_row, own, follows_writes=True)
     observation.is_wide = True
+    write.trial = observation
     history.observe(observation)
     [(rowid,)] = _last_row(own)
     pending.resolve(None if rowid == NO_ROWID else rowid)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import InitVar, dataclass, field
 from hashlib import sha256
 from itertools import repeat
+from time import monotonic
 from typing import Any, Literal, NamedTuple
 
 from pyrqlite._engine.outcome import PendingRowid
@@ -53,7 +54,7 @@ class Digest(NamedTuple):
         return self == self.of(rows, self.is_ordered, self.lists_schema)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Observation:
     """A result that must still hold at the commit: what it depends on, and how to get it again."""
 
@@ -71,27 +72,44 @@ class Observation:
     # The statements that repeat it, and the function that finds the rows in their results.
     items: Sequence[Item]
     read: Callable[[Sequence[Result]], ObservedRows]
-    # The writes that come before `items` in a dry run; None if a plain read repeats it.
-    after: Sequence[Item] | None = None
+    # It has to be repeated in a dry run, after the writes that came before it.
+    follows_writes: bool = False
     is_ordered: InitVar[bool] = False
     # It may depend on any row of its tables, as errors do.
     is_wide: bool = False
-    # The query returns something else each time.
-    is_random: bool = False
-    # What the writes of `after` have read: the result may show it in what they have written.
+    # It shows a clock or a random number, so it may differ although the data are the same.
+    is_volatile: bool = False
+    # Only the rows that the transaction has written must stay as they were, as at READ COMMITTED.
+    is_partial: bool = False
+    # The statement has failed.
+    is_error: bool = False
+    # Its regions can be relied on. Else the commit replays the transaction.
+    is_ordinary: bool = True
+    # What the writes that it follows have read: the result may show it in what they have written.
     read_before: frozenset[Region] = frozenset()
     # If a local file was read, the version of each region in it.
     times: Mapping[str, int] | None = None
     # The write set of the transaction, if the statement ran without its writes.
     skipped: Set[Region] = frozenset()
     told: Digest = field(init=False)
+    # The regions under which the history lists it: all that it has ever depended on.
+    indexed: set[Region] = field(default_factory=set)
+    # When the server last gave this result, by `monotonic`.
+    seen_at: float = field(default_factory=monotonic)
 
     def __post_init__(self, rows: ObservedRows, is_ordered: bool) -> None:
         self.told = Digest.of(rows, is_ordered, "sqlite_master" in self.access.tables)
 
     @property
+    def is_repeatable(self) -> bool:
+        """Whether another result proves a conflict. If not, it is compared only when a region is newer."""
+        return not (self.is_volatile or self.is_partial)
+
+    @property
     def reads(self) -> frozenset[Region]:
         """The regions that the result depends on."""
+        if self.is_partial:
+            return self.read_before
         if self.is_wide:
             return self.access.wide | self.read_before
         if self.access.keys is not None:
@@ -105,20 +123,15 @@ class Observation:
         if self.access.keys is not None and not self.is_wide:
             before, self.keys = self.reads, results[0].check().values
             if not self.skipped.isdisjoint(self.reads - before):
-                raise self._conflict()  # now it meets a row that the transaction has changed
+                raise _conflict(
+                    self.statement, self.reads
+                )  # now it meets a row that the transaction has changed
 
     def check(self, results: Sequence[Result]) -> None:
         """Raise SerializationError if the results of `items` differ."""
         if len(results) < len(self.items) or not self._is_same(results):
-            raise self._conflict()
-
-    def _conflict(self) -> SerializationError:
-        return SerializationError(
-            "another client has changed what this transaction has read: run the transaction again. "
-            f"The statement: {self.statement}",
-            self.statement,
-            self.reads,
-        )
+            raise _conflict(self.statement, self.reads)
+        self.seen_at = monotonic()
 
     def _is_same(self, results: Sequence[Result]) -> bool:
         try:
@@ -127,7 +140,7 @@ class Observation:
             return False
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Write:
     """A write, for one row or many, that the commit applies."""
 
@@ -158,6 +171,14 @@ class Write:
     told: Digest | None = None
     # The rowid that SQLite makes for it, if its outcome had none.
     rowid: PendingRowid | None = None
+    # What has found that rowid: it runs the write and undoes it, so a replay has it just before the write.
+    trial: Observation | None = None
+    # The count that the program was told; -1 if there is none.
+    rowcount: int = -1
+    # Its regions and its result can be relied on. Else the commit replays the transaction.
+    is_ordinary: bool = True
+    # It may store a clock or a random number that is no constant.
+    is_volatile: bool = False
 
     @property
     def has_known_tables(self) -> bool:
@@ -170,13 +191,32 @@ class Write:
         items: Sequence[Item],
         read: Callable[[Sequence[Result]], ObservedRows],
         results: Sequence[Result],
-        after: Sequence[Item] | None = None,
+        follows_writes: bool = False,
     ) -> Observation:
         """Return the result of the write, which `read` finds in the `results` of `items`, as an observation."""
         rows = read(results)
         return Observation(
-            self.statement, self.find_access, self.access, (), time, rows, items, read, after
+            self.statement,
+            self.find_access,
+            self.access,
+            (),
+            time,
+            rows,
+            items,
+            read,
+            follows_writes,
         )
+
+    def check(self, results: Sequence[Result]) -> None:
+        """Raise an error if the write has failed in a dry run, or has another result than the program was told."""
+        for result in results:
+            if result.error is not None:
+                raise self.failure(result.error)
+        if self.result is not None:
+            if self.result.is_repeatable:
+                self.result.check(results)
+        elif len(results) == 1 and self.rowcount not in (-1, results[0].rows_affected):
+            raise _conflict(self.statement, self.access.read_set)
 
     def failure(self, text: str) -> Exception:
         """Return the error to raise if the write fails with this text, after it has succeeded in a dry run."""
@@ -195,6 +235,15 @@ class Write:
         if not self.own_key or not text.endswith(f": {self.own_key}"):
             conflict.sqlite_errorname = error.sqlite_errorname
         return conflict
+
+
+def _conflict(statement: str, regions: frozenset[Region]) -> SerializationError:
+    return SerializationError(
+        "another client has changed what this transaction has read: run the transaction again. "
+        f"The statement: {statement}",
+        statement,
+        regions,
+    )
 
 
 class SavepointStep(NamedTuple):

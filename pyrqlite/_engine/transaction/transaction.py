@@ -16,7 +16,7 @@ from typing import TypeVar
 from pyrqlite._engine.dry_run import DryRun, dry_run
 from pyrqlite._engine.schema import schema_after
 from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.commit import Commit, validate
+from pyrqlite._engine.transaction.commit import Commit, make_consistent
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.local_copy import LocalCopy
 from pyrqlite._engine.transaction.lock_queue import named_lock
@@ -24,7 +24,7 @@ from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._plan.regions import Region
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import Error, NotSupportedError, OperationalError, SerializationError
@@ -235,11 +235,28 @@ class Transaction:
                 "Open a connection for each task"
             )
 
+    def shows_one_state(self) -> bool:
+        """Return whether each result is validated against the earlier ones before the program sees it.
+
+        A transaction that began by itself may only read and never commit. It must not fail for that.
+        """
+        return self.is_explicit and self.history.isolation is Isolation.SERIALIZABLE
+
+    def probes(self) -> list[Item]:
+        """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
+        read_set = self.history.read_set
+        return [read_set.probe()] if read_set.times and self.shows_one_state() else []
+
+    def confirm(self, results: Sequence[Result], time: int) -> None:
+        """Take the results of `probes`, from a snapshot of this time."""
+        for result in results:
+            self.history.read_set.confirm(result, time)
+
     def check_consistent(self) -> Flow[None]:
         """Abort and raise SerializationError if what was read was never the state of the database."""
         if not self.history.is_consistent:
             try:
-                yield from validate(self._session, self.history)
+                yield from make_consistent(self._session, self.history)
             except SerializationError as error:
                 yield from self.abort(error)
                 raise
@@ -266,7 +283,10 @@ class Transaction:
         If one of those fails now, or has another result than it had, this aborts and raises.
         """
         earlier = self.history.items
-        found = yield from dry_run(self._session, [*earlier, *items])
+        probes = self.probes()
+        found = yield from dry_run(self._session, [*probes, *earlier, *items])
+        self.confirm(found.results[: len(probes)], found.time)
+        found = found._replace(results=found.results[len(probes) :])
         self.check_usable()
         error = self.history.failure_in(found.results) or self.history.change_in(found.results)
         if error is not None:

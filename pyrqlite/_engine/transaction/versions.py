@@ -80,6 +80,11 @@ _CHANGED_WITH_SCHEMA = one_line(f"""
     -- One row if the write set was found with an old schema, else none.
     FROM {VERSIONS} WHERE name = '{SCHEMA}' AND n > ?
 """)
+_CHANGED_SINCE = one_line(f"""
+    SELECT name, n FROM temp.json_each(?2) CROSS JOIN {VERSIONS} ON name BETWEEN key AND value
+    -- If the clock has not moved, SQLite looks at no range.
+    WHERE (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') > ?1 AND n > ?1
+""")
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
 
@@ -172,6 +177,11 @@ def newer_names(observed: Mapping[Region, int]) -> Item:
     """Return the query for the regions in `observed` that have a newer version."""
     text = f"SELECT name FROM temp.json_each(?) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value"
     return [text, _json_object(observed)]
+
+
+def changed_since(time: int, ranges: Mapping[str, str]) -> Item:
+    """Return the query for the names and versions newer than `time`, in ranges from a first to a last name."""
+    return [_CHANGED_SINCE, time, dumps(ranges).decode()]
 
 
 def _json_array(regions: Sequence[str]) -> str:

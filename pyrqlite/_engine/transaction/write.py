@@ -50,7 +50,7 @@ def write_in(
     while True:
         keyed = yield from choose_keys(session, transaction, plan, rows)
         try:
-            outcome = yield from _attempt(session, transaction, plan.statement.text, keyed, options)
+            outcome = yield from _attempt(session, transaction, plan, keyed, options)
             break
         except KeyTakenError:
             session.database.row_keys.clear()
@@ -66,7 +66,7 @@ def write_in(
 def _attempt(
     session: Session,
     transaction: Transaction,
-    original: str,
+    original: WritePlan,
     keyed: KeyedRows,
     options: CallOptions,
 ) -> Flow[Outcome]:
@@ -79,7 +79,7 @@ def _attempt(
             return outcome
     find_access = partial(prepared.completed.access_for, prepared.given)
     write = Write(
-        original,
+        original.statement.text,
         (),
         find_access,
         find_access(schema),
@@ -88,6 +88,8 @@ def _attempt(
         is_dml=statement.kind is StatementKind.WRITE,
         own_key=keyed.column,
         key_changes=keyed.plan.key_changes.bind(keyed.rows, keyed.keys),
+        is_ordinary=original.is_ordinary,
+        is_volatile=prepared.completed.is_volatile or not options.freeze,
         # Of many rows no key is shown, so it does not matter who makes them.
         is_certain=is_certain(
             statement, schema, has_own_keys=bool(keyed.keys) or not prepared.is_single
@@ -166,12 +168,15 @@ def _predict_write(
         return None
     count = prediction.rows
     if prediction.query is not None:
-        answer = yield from send_query(session, [versions.CLOCK, prediction.query])
+        answer = yield from send_query(
+            session, [versions.CLOCK, prediction.query, *transaction.probes()]
+        )
         result = answer.results[1]
         if result.error is not None or result.values[0][1]:
             return None
         count = result.values[0][0]
         time = session.database.clock.read(answer.results[0])
+        transaction.confirm(answer.results[2:], time)
         transaction.history.observe(
             write.observation(time, [prediction.query], _answer_of, [result])
         )
@@ -264,12 +269,12 @@ def _run(
     """
     if not write.is_observed:
         return Outcome()
-    after, count = transaction.history.items, len(write.items)
+    count = len(write.items)
     asked = SCHEMA_QUERIES if write.changes_schema else ()
     found = yield from transaction.run_after_writes([*write.items, *asked])
     own, others = found.results[:count], found.results[count:]
     read = partial(_rows_of, read_results)
-    observation = write.observation(found.time, write.items, read, own, after)
+    observation = write.observation(found.time, write.items, read, own, follows_writes=True)
     try:
         outcome = read_results(own)
     except DatabaseError as error:
@@ -277,6 +282,9 @@ def _run(
         observation.items = write.items[: len(own)]  # a dry run ends with the statement that fails
         transaction.history.add_error(observation, error)
         raise
+    observation.is_volatile = bool(outcome.rows) and (
+        write.is_volatile or transaction.history.shows_volatile(write.access)
+    )
     if not write.is_certain:
         transaction.history.observe(observation)
     previous = transaction.schema or session.database.schema_cache.schema

@@ -13,6 +13,7 @@ from pyrqlite._engine.transaction import history as history_module
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import Digest, Observation, Write
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.plan import access_of
@@ -28,13 +29,13 @@ SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a
 
 
 def observation(
-    sql: str, time: int, *rows: tuple[Any, ...], after: list[Any] | None = None
+    sql: str, time: int, *rows: tuple[Any, ...], follows_writes: bool = False
 ) -> Observation:
     def read(results: Any) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in results[-1].check().values]
 
     names = access_of(parse(sql), [()], SCHEMA)
-    return Observation(sql, lambda _: names, names, (), time, rows, [sql], read, after)
+    return Observation(sql, lambda _: names, names, (), time, rows, [sql], read, follows_writes)
 
 
 def write(sql: str, *, is_observed: bool = True) -> Write:
@@ -111,7 +112,7 @@ def test_own_writes_change_what_is_read() -> None:
 
 def test_what_follows_a_write_that_was_not_seen_depends_on_what_that_has_read() -> None:
     update = write("UPDATE t SET x = (SELECT max(a) FROM u) WHERE id = 1", is_observed=False)
-    history = opened(update, observation("SELECT * FROM t WHERE id = 1", 5, after=[]))
+    history = opened(update, observation("SELECT * FROM t WHERE id = 1", 5, follows_writes=True))
     assert history.observed() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, EVERYTHING: 5}
 
 
@@ -206,8 +207,7 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
     "errors": (Access, "wide", frozenset()),
     "the results of writes": (History, "observe", lambda history, seen: None),
     "the own writes": (History, "has_changed", _changes_nothing),
-    "the first of several times": (history_module, "_add_times", lambda times, found: times.update(
-        (name, each.time) for each in found for name in each.reads)),
+    "the first of several times": (ReadSet, "add", lambda self, regions, time: self.times.update(regions)),
 }  # fmt: skip
 
 

@@ -1,0 +1,85 @@
+"""Run statements of a transaction again, and compare their results with what the program was told."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._engine.dry_run import dry_run
+from pyrqlite._engine.session import Session, send_query
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.steps import Observation, Step, Write
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._transport.io import Flow
+
+
+def repeat(session: Session, history: History, due: Sequence[Observation]) -> Flow[None]:
+    """Validate observations: by one query, or by one dry run if some follow writes.
+
+    Raises SerializationError if a result has changed.
+    """
+    yield from _repeat_errors(session, history, due)
+    plain = [each for each in due if not (each.is_error or each.follows_writes)]
+    later = [each for each in due if each.follows_writes and not each.is_error]
+    if later:
+        yield from _run(session, history, [*plain, *history.steps_until(later)], due)
+    elif plain:
+        yield from _run(session, history, plain, due, is_query=True)
+
+
+def replay(session: Session, history: History, due: Sequence[Observation]) -> Flow[int]:
+    """Run the whole transaction in one dry run, each read in its place, and return the time of that.
+
+    Errors, and results that may differ without a conflict, are compared only if they are `due`.
+    """
+    yield from _repeat_errors(session, history, due)
+    wanted = {*due, *(each for each in history.observations if each.is_repeatable)}
+    compared = [each for each in history.observations if each in wanted and not each.is_error]
+    steps = history.steps_with(compared)
+    # The driver's own reads are no steps. They saw none of the writes.
+    placed = set(steps)
+    first = [each for each in compared if not (each.follows_writes or each in placed)]
+    return (yield from _run(session, history, [*first, *steps], compared))
+
+
+def _repeat_errors(session: Session, history: History, due: Sequence[Observation]) -> Flow[None]:
+    """Repeat failed statements. A dry run ends at an error, so each failed write needs its own."""
+    errors = [each for each in due if each.is_error]
+    if reads := [each for each in errors if not each.follows_writes]:
+        yield from _run(session, history, reads, reads, is_query=True)
+    for error in errors:
+        if error.follows_writes:
+            yield from _run(session, history, history.steps_until([error]), [error])
+
+
+def _run(
+    session: Session,
+    history: History,
+    steps: Sequence[Step],
+    due: Sequence[Observation],
+    *,
+    is_query: bool = False,
+) -> Flow[int]:
+    """Send steps in one request, compare their results, and return its time."""
+    items: list[Item] = [history.read_set.probe(), *(item for step in steps for item in step.items)]
+    results: Sequence[Result]
+    if is_query:
+        clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
+        time = session.database.clock.read(clock)
+    else:
+        time, results = yield from dry_run(session, items)
+    wanted, place = set(due), 1
+    for step in steps:
+        own = results[place : place + len(step.items)]
+        place += len(step.items)
+        if isinstance(step, Observation):
+            step.revalidate(time, own)
+        elif isinstance(step, Write):
+            step.check(own)
+            if step.result is not None and step.result in wanted:
+                step.result.revalidate(time, own)
+        else:
+            own[0].check()
+    history.note_repeated(due)
+    history.read_set.confirm(results[0], time)
+    return time

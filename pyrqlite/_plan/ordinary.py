@@ -1,0 +1,94 @@
+"""How far the result of a statement can be trusted, and compared.
+
+The regions of an *ordinary* statement are known to cover all that it depends on. The list of its forms is positive:
+what nobody has thought of is not on it, and the commit replays its transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.clauses import names_in, uses_implicit_rowid
+from pyrqlite._sql import tree
+from pyrqlite._sql.functions import Source, sources_of
+from pyrqlite._sql.pragma import shows_connection
+from pyrqlite._sql.schema import Schema, reachable
+
+# fmt: off
+_ORDINARY_NODES = frozenset({
+    tree.Name, tree.NameList, tree.ObjectName, tree.TypeName,
+    tree.Literal, tree.Parameter, tree.Reference, tree.Call, tree.Unary, tree.Binary, tree.Like, tree.Between,
+    tree.In, tree.Collate, tree.Cast, tree.Case, tree.When, tree.Parentheses, tree.Subquery, tree.Exists,
+    tree.Query, tree.Select, tree.Values, tree.Star, tree.ResultColumn, tree.From, tree.Source, tree.Table,
+    tree.OrderingTerm, tree.Limit, tree.Window,
+    tree.Insert, tree.Update, tree.Delete, tree.Target, tree.Assignment, tree.Upsert, tree.Returning,
+    tree.DefaultValues,
+})
+# fmt: on
+_ORDINARY_JOINS = frozenset({",", "CROSS", "INNER", "LEFT", "OUTER", "JOIN"})
+# These table-valued functions read only their arguments.
+_PURE_TABLES = ("json_each", "json_tree")
+_VOLATILE = Source.CLOCK | Source.RANDOM | Source.STATE
+
+
+def is_ordinary(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+    """Return whether a statement is ordinary. Triggers and cascades may take part: they get whole tables."""
+    if isinstance(root, tree.Definition | tree.Pragma | tree.Maintenance):
+        return True  # it tells only that it has succeeded, and the commit runs it anyway
+    if schema is None or not access.has_known_tables:
+        return False
+    return all(_is_ordinary_part(node, root, schema) for node in root.walk(tree.Node))
+
+
+def _is_ordinary_part(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
+    match node:
+        case tree.Table(name=name) | tree.Target(name=name):
+            table = schema.table(name.folded)
+            if table is None or name.folded.startswith("sqlite_"):
+                return name.folded in _PURE_TABLES
+            if table.kind == "virtual":
+                return isinstance(root, tree.Insert)
+            return table.kind == "table" and not uses_implicit_rowid(root, table)
+        case tree.Source(join=join, using=using):
+            return using is None and _ORDINARY_JOINS.issuperset(join)
+        case tree.From() | tree.Limit():
+            return isinstance(root, tree.Query)  # a write would depend on the order of rows
+    return type(node) in _ORDINARY_NODES
+
+
+def is_volatile(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+    """Return whether a statement may show or store something else each time, although the data are the same.
+
+    The driver cannot put constants into views and triggers, nor into the defaults that triggers use.
+    """
+    if not isinstance(root, tree.Query | tree.Write | tree.CreateTableAs | tree.Unknown):
+        return False
+    nodes: list[tree.Node] = [root]
+    if schema is not None:
+        written = access.written if access.has_known_tables else schema.triggers
+        for trigger in (each for name in written for each in schema.triggers.get(name, ())):
+            tables = filter(None, map(schema.table, trigger.inserts))
+            nodes += [trigger.definition, *(table.definition for table in tables)]
+    reached = _with_views(nodes, schema)
+    if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Source.RANDOM:
+        return True  # all other calls in its own text become constants
+    return any(sources_of(node) & _VOLATILE for node in reached if node is not root) or any(
+        shows_connection(table.name.folded) for node in reached for table in node.walk(tree.Table)
+    )
+
+
+def promises_order(root: tree.Node, schema: Schema | None) -> bool:
+    """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
+    return any(
+        node.has(tree.OrderingTerm) or isinstance(node, tree.Unknown)
+        for node in _with_views([root], schema)
+    )
+
+
+def _with_views(nodes: Sequence[tree.Node], schema: Schema | None) -> Sequence[tree.Node]:
+    if schema is None or not (views := schema.views):
+        return nodes
+    return reachable(
+        nodes, lambda node: [views[name].definition for name in names_in(node) if name in views]
+    )
