@@ -1,0 +1,45 @@
+"""Compare the driver with SQLite, and print a small program for each difference."""
+
+from __future__ import annotations
+
+import sys
+from argparse import ArgumentParser
+from collections import Counter
+from itertools import count
+
+from tests.model.histories import random_program, small_programs
+from tests.model.search import SERVERS, Checker, refuses_too_much
+
+
+def main() -> int:
+    parser = ArgumentParser(prog="python -m tests.model", description=__doc__)
+    parser.add_argument("--statements", type=int, default=10_000, help="stop after so many")
+    parser.add_argument(
+        "--seed", type=int, default=0, help="of the first program; then it counts up"
+    )
+    parser.add_argument("--server", choices=SERVERS, default="embedded")
+    parser.add_argument("--small", action="store_true", help="run all small histories instead")
+    parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
+    options = parser.parse_args()
+
+    programs = small_programs() if options.small else map(random_program, count(options.seed))
+    counts: Counter[str] = Counter()
+    kinds: Counter[str] = Counter()
+    with Checker(options.server) as checker:
+        for seed, program in enumerate(programs, options.seed):
+            counts["programs"] += 1
+            if difference := checker.difference(program, counts):
+                kinds[difference.kind] += 1
+                shrinks = kinds[difference.kind] <= options.shrink
+                text = checker.report(program, difference) if shrinks else difference
+                print(f"# seed {seed}\n{text}", flush=True)
+            if counts["statements"] >= options.statements and not options.small:
+                break
+    print(f"# {dict(counts)}\n# {kinds.total()} differences {dict(kinds)}")
+    if refuses_too_much(counts):
+        print("# The driver refuses too much.")
+    return int(bool(kinds) or refuses_too_much(counts))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

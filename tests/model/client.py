@@ -1,0 +1,110 @@
+"""The driver's side: one connection, and what it tells about each step."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, suppress
+from typing import Any
+
+from pyrqlite.errors import InvalidStatementError, NotSupportedError
+from tests.model.program import Mode, Outcome, Program, Step, rows_as_text
+from tests.worlds import ASYNCIO, SYNC
+
+OPTIONS: dict[Mode, dict[str, Any]] = {
+    "serializable": {},
+    "read committed": {"isolation_level": "READ COMMITTED"},
+    "autocommit": {"autocommit": True},
+    "sqlite3": {"isolation_level": "DEFERRED"},
+}
+
+
+class Abandoned(Exception):
+    """Leaves a `transaction()` block with a rollback."""
+
+
+class Client:
+    def __init__(self, url: str, mode: Mode, program: Program) -> None:
+        world = ASYNCIO if program.asyncio else SYNC
+        self.connection = world.connect(url, exactly_once=program.exactly_once, **OPTIONS[mode])
+        self.mode = mode
+        self.block: ExitStack | None = None
+        self._uses_blocks = program.blocks
+
+    def close(self) -> None:
+        self._end("rollback")
+        self.connection.close()
+
+    def can_run(self, step: Step) -> bool:
+        is_open = self.connection.in_transaction
+        if step.sql.startswith(("SAVEPOINT", "RELEASE", "ROLLBACK")):
+            return is_open
+        if step.call == "queue" and self.mode != "autocommit":
+            return False
+        # In a transaction a script would be two steps, since it commits first.
+        return step.call not in ("begin", "executescript", "pipeline", "queue") or not is_open
+
+    def run(self, step: Step) -> Outcome:
+        try:
+            told = self._run(step)
+            if step.keys:
+                told = told._replace(keys=self._new_keys(step, told))
+        except InvalidStatementError as error:
+            told = Outcome("OperationalError", message=str(error))
+        except Exception as error:  # a crash is a difference too, and is shrunk like one
+            told = Outcome(type(error).__name__, message=str(error))
+        return told._replace(in_transaction=self.connection.in_transaction)
+
+    def _run(self, step: Step) -> Outcome:
+        connection = self.connection
+        match step.call:
+            case "execute":
+                return self._execute(step)
+            case "executemany":
+                return Outcome(rowcount=connection.executemany(step.sql, step.parameters).rowcount)
+            case "executescript":
+                connection.executescript(step.sql)
+            case "pipeline":
+                with connection.transaction(), connection.pipeline():
+                    for sql in step.sql.split("; "):
+                        connection.execute(sql)
+            case "queue":
+                connection.execute(step.sql, step.parameters, queue=True, wait=True)
+            case "begin" if self._uses_blocks:
+                self.block = ExitStack()
+                self.block.enter_context(connection.transaction())
+            case "begin":
+                connection.execute("BEGIN")
+            case _:
+                self._end(step.call)
+        return Outcome()
+
+    def _execute(self, step: Step) -> Outcome:
+        cursor = self.connection.execute(step.sql, step.parameters)
+        columns = tuple(column[0] for column in cursor.description or ())
+        rows = rows_as_text(cursor.fetchall() if columns else [], ordered=step.is_ordered)
+        try:
+            rowid = cursor.lastrowid if step.asks_rowid else None
+        except NotSupportedError:
+            rowid = None  # the model says whether it may be unknown
+        return Outcome("", rows, columns, cursor.rowcount if step.is_write else None, rowid)
+
+    def _end(self, call: str) -> None:
+        block, self.block = self.block, None
+        if block is None:
+            getattr(self.connection, call)()
+            return
+        with suppress(Abandoned), block:
+            if call == "rollback":
+                raise Abandoned
+
+    def _new_keys(self, step: Step, told: Outcome) -> tuple[int | None, ...]:
+        """Return the automatic key of each row. A query would change what the driver knows, so avoid it."""
+        assert step.keys
+        table, tags, _ = step.keys
+        if len(tags) == 1 and told.lastrowid and "DO UPDATE" not in step.sql:
+            return (told.lastrowid if told.rowcount else None,)
+        was_open = self.connection.in_transaction
+        sql = f"SELECT tag, id FROM {table} WHERE tag BETWEEN ? AND ?"
+        found = dict(self.connection.execute(sql, (tags[0], tags[-1])).fetchall())
+        if not was_open:
+            self.connection.rollback()
+        return tuple(found.get(tag) for tag in tags)

@@ -1,0 +1,161 @@
+"""Programs to check: random long ones, and all small ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import product
+from random import Random
+
+from tests.model.program import Call, Mode, Program, Step
+from tests.model.schemas import COMMON, SEARCH, random_schema
+from tests.model.statements import Statements
+
+STEPS = 150
+MODES: list[Mode] = ["serializable", "serializable", "autocommit", "autocommit", "read committed"]
+
+
+def random_program(seed: int) -> Program:
+    random = Random(seed)
+    schema = random_schema(random)
+    statements = Statements(random, schema)
+    setup = list(schema.statements)
+    for table in schema.tables:
+        statements.table = table
+        setup += [statements.first_row(number) for number in range(1, 6)]
+    # One thread runs all clients, so only one of them may take locks.
+    first: list[Mode] = [*MODES, "sqlite3"]
+    modes = (random.choice(first), *random.choices(MODES, k=random.choice([0, 1, 1, 2])))
+    clients = [_client(statements) for _ in modes]
+    shell, restore = random.choice([0, 0, 0, 0.08]), random.choice([0, 0, 0, 0, 0.03])
+    steps: list[Step] = []
+    client = 0
+    while len(steps) < STEPS:
+        if random.random() < 0.25:
+            client = random.randrange(len(modes))
+        steps.append(next(clients[client])._replace(client=client))
+        if random.random() < shell:
+            insert = statements.insert("literal", automatic=False, returning=False)
+            others = [
+                statements.step(rule, "literal") for rule in ("<change>", "<change>", "<ddl>")
+            ]
+            steps.append(random.choice([insert, *others])._replace(call="shell"))
+        if random.random() < restore:
+            steps.append(Step(0, "backup" if random.random() < 0.4 else "restore"))
+    fk, asyncio, exactly_once, blocks = (random.random() < share for share in (0.7, 0.1, 0.15, 0.4))
+    return Program(tuple(setup), tuple(steps), modes, fk, asyncio, exactly_once, blocks)
+
+
+def _client(statements: Statements) -> Iterator[Step]:
+    random = statements.random
+    while True:
+        if random.random() < 0.15:
+            yield _script(statements, "pipeline" if random.random() < 0.5 else "executescript")
+        if random.random() < 0.01:
+            yield statements.step("<change>")._replace(call="queue")
+        if random.random() < 0.8:
+            yield Step(0, "begin")
+        for _ in range(random.choice([1, 2, 2, 3, 4, 6, 12])):
+            yield from _action(statements)
+        yield Step(0, "commit" if random.random() < 0.9 else "rollback")
+
+
+def _action(statements: Statements) -> list[Step]:
+    if statements.random.random() < 0.5:
+        statements.turn_to_any_table()
+    step = statements.step
+    actions: dict[Callable[[], list[Step]], int] = {
+        lambda: [step("<read>")]: 30,
+        lambda: [step("<write>")]: 22,
+        lambda: [statements.insert()]: 18,
+        lambda: [statements.insert(), step("<state>")]: 2,
+        lambda: [statements.insert(), step("<store_state>")]: 2,
+        lambda: _same_row(statements): 10,
+        lambda: [statements.many()]: 4,
+        lambda: _savepoint(statements): 4,
+        lambda: [step("<ddl>")]: 1,
+        lambda: [step("<mistake>")]: 1,
+    }
+    return statements.random.choices(list(actions), list(actions.values()))[0]()
+
+
+def _same_row(statements: Statements) -> list[Step]:
+    key = statements.expand("<by_key>")
+    read = statements.step(f"SELECT <columns> FROM <t> WHERE {key}")
+    if statements.random.random() < 0.6:
+        return [read, statements.step(f"UPDATE <t> SET <set> WHERE {key}")]
+    write = statements.step(f"UPDATE <t> SET n = n + 1 WHERE {key}", "literal")
+    return [write, read._replace(rereads=write.sql)]
+
+
+def _savepoint(statements: Statements) -> list[Step]:
+    ends = statements.random.choice(
+        [["RELEASE s"], ["ROLLBACK TO s", "RELEASE s"], ["ROLLBACK TO s"]]
+    )
+    inner = _action(statements) + _action(statements)
+    return [statements.step("SAVEPOINT s"), *inner, *map(statements.step, ends)]
+
+
+def _script(statements: Statements, call: Call) -> Step:
+    first = statements.insert("literal", returning=False)
+    # Rows with automatic keys must still be there at the end, when the checker asks for their keys.
+    rules = ["<store_state>", "UPDATE <t> SET data = $data WHERE <where>"]
+    rules += [] if first.keys else ["<change>"] * 3
+    chosen = statements.random.choices(rules, k=2)
+    rest = "".join(f"; {statements.step(rule, 'literal').sql}" for rule in chosen)
+    keys = first.keys and first.keys._replace(sql=first.keys.sql + rest)
+    return Step(0, call, first.sql + rest, (), keys)
+
+
+# The table `account`, the foreign key of `orders`, and what else there is.
+SMALL_SCHEMAS = [
+    ("(id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, n INT)", "DEFERRABLE INITIALLY DEFERRED"),
+    ("(id TEXT PRIMARY KEY, name TEXT COLLATE NOCASE UNIQUE, n INT)", "ON DELETE CASCADE ON UPDATE CASCADE"),
+    ("(id INTEGER PRIMARY KEY, name TEXT, n INT CHECK (n < 9))", "ON DELETE SET NULL",
+     "CREATE UNIQUE INDEX i ON account (name) WHERE n < 3"),
+    ("(id INT PRIMARY KEY, name TEXT, n INT) STRICT, WITHOUT ROWID", "",
+     "CREATE UNIQUE INDEX i ON account (lower(name))"),
+    ("(id INT UNIQUE, name TEXT, n INT, PRIMARY KEY (name, n))", "ON DELETE RESTRICT"),
+    ("(id INTEGER PRIMARY KEY, name TEXT, n INT)", "", *(sql.format(k="id") for sql in SEARCH)),
+]  # fmt: skip
+SMALL_READS = [
+    "SELECT * FROM account WHERE id = 1",
+    "SELECT n FROM account WHERE id = 3",
+    "SELECT id FROM account WHERE name = 'c' AND n = 1",
+    "SELECT count(*) FROM account WHERE n = 5",
+    "SELECT o.id, n FROM orders o JOIN account a ON a.id = parent_id WHERE name = 'b'",
+    "SELECT * FROM ranked",
+]
+SMALL_WRITES = [
+    "INSERT INTO account VALUES (3, 'c', 1)",
+    "REPLACE INTO account VALUES (3, 'b', 2)",
+    "INSERT INTO account VALUES (3, 'a', 1) ON CONFLICT DO UPDATE SET n = n + 4",
+    "UPDATE account SET n = n + 4 WHERE id = 1",
+    "UPDATE account SET name = 'C' WHERE id = 1 AND n = 1 RETURNING n",
+    "UPDATE account SET id = 3 WHERE id = 2",
+    "DELETE FROM account WHERE id = 1",
+    "DELETE FROM account WHERE name = 'b'",
+    "INSERT INTO orders VALUES (2, 2)",
+    "DELETE FROM orders WHERE parent_id = 1",
+]
+
+
+def small_programs() -> Iterator[Program]:
+    """Yield each transaction of two statements, with each write of another client after each of them."""
+    alphabet = SMALL_READS + SMALL_WRITES
+    firsts = [[sql] for sql in alphabet]
+    firsts += [["SAVEPOINT s", sql, "ROLLBACK TO s"] for sql in SMALL_WRITES]
+    for account, action, *more in SMALL_SCHEMAS:
+        setup = (
+            f"CREATE TABLE account {account}",
+            f"CREATE TABLE orders (id INTEGER PRIMARY KEY, parent_id INT REFERENCES account (id) {action})",
+            *COMMON,
+            *more,
+            "INSERT INTO account VALUES (1, 'a', 1), (2, 'b', 2)",
+            "INSERT INTO orders VALUES (1, 1)",
+        )
+        for first, second, other, place in product(firsts, alphabet, SMALL_WRITES, (-2, -1)):
+            # The last write makes the commit depend on what was only read.
+            own = [*first, second, "INSERT INTO counter VALUES ('done', 1)"]
+            steps = [Step(0, "execute", sql) for sql in own]
+            steps.insert(place, Step(1, "execute", other))
+            yield Program(setup, (Step(0, "begin"), *steps, Step(0, "commit")), ("autocommit",) * 2)

@@ -1,0 +1,164 @@
+"""What a client may see. This is the specification of transactions.
+
+The database is a list of committed states. SQLite *explains* a transaction on one of them if it gives
+the same outcome for each of its steps.
+
+- A transaction that changes data is explained on the newest state when it commits. That gives the next state.
+- After each step, a transaction is explained on some state of its lifetime, also if it never commits. One that
+  began by itself may mix states, but then it must not commit.
+- At READ COMMITTED a read is explained alone, unless the transaction has written its row.
+- A conflict needs a write of somebody else during the transaction.
+- A new key is higher than all keys that are there.
+- The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
+  an INSERT with an INTEGER PRIMARY KEY. Any other error that SQLite does not raise is a difference.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from tests.model.oracle import Oracle, contents, contents_of
+from tests.model.program import Difference, Mode, Outcome, Step
+
+COMPARED = ("error", "rows", "columns", "rowcount", "lastrowid", "in_transaction")
+Event = tuple[Step, Outcome]
+
+
+class Model:
+    """Judges the steps of one client. All clients share `states` and `counts`."""
+
+    def __init__(self, mode: Mode, fk: bool, states: list[bytes], counts: Counter[str]) -> None:
+        self.mode = mode
+        self.states = states
+        self.counts = counts
+        self.oracle = Oracle(mode, fk)
+        self.knows_functions = True  # false after steps that SQLite could not follow
+        self._events: list[Event] = []  # of the open transaction
+        self._first = 0  # the newest state when it began
+        self._functions = (0, 0)  # of the connection when it began
+        self._loaded: int | None = None  # the state on which the oracle has run `_events`
+
+    @property
+    def _newest(self) -> int:
+        return len(self.states) - 1
+
+    def judge(self, step: Step, told: Outcome) -> bool:
+        """Raise Difference if the outcome is wrong. Return whether the transaction has failed."""
+        if not self._events:
+            self._first, self._functions = self._newest, self.oracle.functions
+        if told.error == "SerializationError":
+            self._judge_conflict(step, told)
+            return True
+        if told.error == "NotSupportedError" and step.uses_state:
+            self._judge_unknown(step, told)
+            return False
+        difference = self._explain(self._newest, step, told)
+        if difference is None:
+            self._judge_keys(step, told)
+            self.knows_functions |= self.oracle.has_inserted_key
+            if not self.oracle.db.in_transaction and self._may_have_written(step):
+                self.states.append(self.oracle.db.serialize("main"))
+                self._loaded = self._newest
+        elif not self._is_explained_earlier(step, told):
+            if not self._may_mix_states(step, told):
+                raise difference
+            self.counts["mixed states"] += 1
+            self.knows_functions = False
+        if told.error and (step.call == "commit" or not self.oracle.db.in_transaction):
+            return bool(self._events) or told.in_transaction
+        if told.in_transaction:
+            self._remember(step, told)
+        else:
+            self.counts["commits"] += bool(self._events) and step.call == "commit"
+            self._events = []
+        return False
+
+    def roll_back(self) -> None:
+        self._events, self._loaded = [], None
+        self.oracle.has_inserted_key = False
+
+    def _remember(self, step: Step, told: Outcome) -> None:
+        if not self._events and step.call != "begin":
+            self._events.append(
+                (Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
+            )
+        if self.mode == "read committed" and step.is_read:
+            write, outcome = self._events[-1]
+            if not (write.sql == step.rereads and outcome.rowcount):
+                return
+        self._events.append((step, told))
+
+    def _may_have_written(self, step: Step) -> bool:
+        steps = [step, *(earlier for earlier, _ in self._events)]
+        return any(each.sql and each.call != "begin" and not each.is_read for each in steps)
+
+    def _explain(self, state: int, step: Step, told: Outcome) -> Difference | None:
+        events = [(step, told)]
+        if self._loaded != state:
+            self.oracle.load(self.states[state], self._functions)
+            events = self._events + events
+        differences = [self._compare(*event) for event in events]
+        difference = next(filter(None, differences), None)
+        self._loaded = None if difference else state
+        return difference
+
+    def _compare(self, step: Step, told: Outcome) -> Difference | None:
+        truth = self.oracle.run(step, told.keys)
+        if step.call == "queue" and not told.error:
+            return None  # nobody hears of its errors
+        if told.lastrowid is None and not self.oracle.has_inserted_key:
+            truth = truth._replace(lastrowid=None)
+        if not self.knows_functions and not self.oracle.has_inserted_key:
+            truth = truth._replace(lastrowid=told.lastrowid)
+        if truth.error and (step.call == "commit" or not truth.in_transaction):
+            truth = truth._replace(in_transaction=told.in_transaction)  # it has failed
+        for name in COMPARED:
+            if getattr(told, name) != getattr(truth, name):
+                kind = f"{told.error or 'success'} for {truth.error or 'success'}"
+                detail = f"{step}\ndriver: {told}\nSQLite: {truth}"
+                return Difference(f"{kind if name == 'error' else name} of {step.call}", detail)
+        return None
+
+    def _is_explained_earlier(self, step: Step, told: Outcome) -> bool:
+        if self.mode == "read committed" and step.is_read and len(self._events) <= 1:
+            return False
+        for state in reversed(range(self._first, self._newest)):
+            if self._explain(state, step, told) is None and (
+                self.oracle.db.in_transaction
+                or contents(self.oracle.db.execute) == contents_of(self.states[state])
+            ):
+                return True
+        self._loaded = None
+        return False
+
+    def _may_mix_states(self, step: Step, told: Outcome) -> bool:
+        if self._first == self._newest or not (told.in_transaction or told.error):
+            return False
+        if self._events[0][0].sql != "implicit" and self.mode != "read committed":
+            return False
+        if step.is_read and all(earlier.is_read for earlier, _ in self._events[1:]):
+            # Without own writes, the result is at least that of a committed state.
+            self.oracle.load(self.states[-1], self._functions)
+            return self._compare(step, told) is None
+        return True
+
+    def _judge_conflict(self, step: Step, told: Outcome) -> None:
+        if self._first == self._newest:
+            raise Difference("conflict of a lone client", f"{step}\n{told.message}")
+        self.counts["conflicts"] += 1
+        if self._explain(self._newest, Step(step.client, "commit"), Outcome()) is None:
+            self.counts["needless conflicts"] += 1
+        self.knows_functions = False
+
+    def _judge_unknown(self, step: Step, told: Outcome) -> None:
+        if step.call == "execute" and self.oracle.has_inserted_key and self._loaded is not None:
+            raise Difference("refusal", f"{step}\n{told.message}")
+        self.counts["unknown functions"] += 1
+        self.knows_functions &= step.is_read
+        if told.in_transaction and not self._events:
+            self.judge(Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
+
+    def _judge_keys(self, step: Step, told: Outcome) -> None:
+        keys = [self.oracle.highest_key, *(key for key in told.keys if key is not None)]
+        if keys != sorted(set(keys)):
+            raise Difference("order of keys", f"{step}\n{keys[1:]} after {keys[0]}")

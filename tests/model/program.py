@@ -1,0 +1,121 @@
+"""A program: a database, some clients, and their steps in one fixed order."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple
+
+Mode = Literal["serializable", "read committed", "autocommit", "sqlite3"]
+Call = Literal[
+    "execute",
+    "executemany",
+    "executescript",
+    "pipeline",  # a transaction of its own, with the statements of a script
+    "queue",
+    "begin",
+    "commit",
+    "rollback",
+    "shell",  # bare HTTP, without the driver
+    "backup",
+    "restore",
+]
+
+
+class NewKeys(NamedTuple):
+    """The rows of an INSERT that get automatic keys. These may have gaps, so the model takes the driver's."""
+
+    table: str
+    tags: tuple[int, ...]  # the column `tag` of each row, by which its key is found
+    sql: str  # the statement for the model, in which `new_key(0)` is the first key
+
+
+class Step(NamedTuple):
+    """One call of one client."""
+
+    client: int
+    call: Call
+    sql: str = ""
+    parameters: Any = ()
+    keys: NewKeys | None = None
+    asks_rowid: bool = False  # not always: the question may change what the commit checks
+    rereads: str = ""  # an UPDATE by key, if this step reads the row of it
+
+    @property
+    def is_read(self) -> bool:
+        return self.sql.startswith(("SELECT", "WITH", "PRAGMA"))
+
+    @property
+    def is_insert(self) -> bool:
+        return self.sql.startswith(("INSERT", "REPLACE"))
+
+    @property
+    def is_write(self) -> bool:
+        return self.is_insert or self.sql.startswith(("UPDATE", "DELETE"))
+
+    @property
+    def is_ordered(self) -> bool:
+        """Whether SQL defines the order of the rows. The generator writes only total orders."""
+        return self.is_read and ("ORDER BY" in self.sql or "FROM ranked" in self.sql)
+
+    @property
+    def uses_state(self) -> bool:
+        return "last_insert_rowid()" in self.sql or "changes()" in self.sql
+
+    def __repr__(self) -> str:
+        fields = list(self)
+        while not fields[-1]:
+            fields.pop()
+        return f"Step{tuple(fields)}"
+
+
+class Program(NamedTuple):
+    """Steps that cannot run where they stand, such as a second BEGIN, are skipped. So any part is a program."""
+
+    setup: tuple[str, ...]
+    steps: tuple[Step, ...]
+    modes: tuple[Mode, ...]  # of each client
+    fk: bool = True
+    asyncio: bool = False
+    exactly_once: bool = False
+    blocks: bool = False  # `transaction()` in place of BEGIN
+
+    def source(self, server: str) -> str:
+        """Return a Python file that runs the program, and fails if there is a difference."""
+        lines = [
+            "from tests.model.program import NewKeys, Program, Step",
+            "from tests.model.search import reproduce",
+            f"reproduce({server!r}, Program(",
+        ]
+        for name, items in ("setup", self.setup), ("steps", self.steps):
+            lines += [f"    {name}=(", *(f"        {item!r}," for item in items), "    ),"]
+        options = ", ".join(f"{name}={getattr(self, name)!r}" for name in self._fields[2:])
+        return "\n".join([*lines, f"    {options},", "))"])
+
+
+class Outcome(NamedTuple):
+    """All that a program can see of a step."""
+
+    error: str = ""  # the class
+    rows: tuple[str, ...] = ()  # as text, so that 1 is not 1.0
+    columns: tuple[str, ...] = ()
+    rowcount: int | None = None
+    lastrowid: int | None = None
+    in_transaction: bool = False
+    keys: tuple[int | None, ...] = ()  # for the tags of `NewKeys`
+    message: str = ""  # of the error; not compared
+
+    def __repr__(self) -> str:
+        pairs = self._asdict().items()
+        return str({name: value for name, value in pairs if value != self._field_defaults[name]})
+
+
+def rows_as_text(rows: list[Any], *, ordered: bool = False) -> tuple[str, ...]:
+    texts = [repr(tuple(row)) for row in rows]
+    return tuple(texts if ordered else sorted(texts))
+
+
+class Difference(AssertionError):
+    """The driver did something that SQLite does not explain."""
+
+    def __init__(self, kind: str, detail: str) -> None:
+        super().__init__(f"{kind}: {detail}")
+        self.kind = kind

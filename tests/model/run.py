@@ -1,0 +1,129 @@
+"""Run one program through the driver, and have the model judge each step."""
+
+from __future__ import annotations
+
+import io
+import json
+import warnings
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+
+import pyrqlite
+from tests.model.client import Client
+from tests.model.model import Model
+from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
+from tests.model.program import Difference, Outcome, Program, Step
+from tests.plain_http import send_once
+from tests.rqlited import wait_until
+
+
+def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
+    """Replace the database of these nodes and run the program. Raise the first Difference."""
+    with warnings.catch_warnings(), ExitStack() as stack:
+        warnings.simplefilter("ignore", pyrqlite.errors.DeterminismWarning)
+        run = Run(program, urls, counts, stack)
+        for step in program.steps:
+            run.take(step)
+        run.compare_nodes()
+
+
+class Run:
+    """The connections of a program, each with its model."""
+
+    def __init__(
+        self, program: Program, urls: Sequence[str], counts: Counter[str], stack: ExitStack
+    ) -> None:
+        self.urls = urls
+        self.counts = counts
+        self.states = [first_state(program.setup)]
+        loaded = send_once(urls[0], "POST", "/db/load", self.states[0])
+        assert loaded.json == {"results": []}, loaded
+        self.operator = stack.enter_context(closing(pyrqlite.connect(urls[0], autocommit=True)))
+        self.shell = Oracle("autocommit", program.fk)
+        self.models = [Model(mode, program.fk, self.states, counts) for mode in program.modes]
+        self.clients = [
+            stack.enter_context(closing(Client(urls[number % len(urls)], mode, program)))
+            for number, mode in enumerate(program.modes)
+        ]
+        calls = {step.call for step in program.steps}
+        if "shell" in calls:
+            self._track(program.setup)
+        if "restore" in calls:
+            self._back_up()
+
+    def take(self, step: Step) -> None:
+        if step.call == "backup":
+            self._back_up()
+        elif step.call == "restore":
+            file, state = self._backup
+            self.operator.admin.load(io.BytesIO(file))
+            self.states.append(state)
+        elif step.call == "shell":
+            self._write_without_driver(step)
+        else:
+            self._call(self.clients[step.client], self.models[step.client], step)
+
+    def compare_nodes(self) -> None:
+        truth = contents_of(self.states[-1])
+        if len(self.urls) > 1:
+            self._wait_for_followers()
+        for url in self.urls:
+            file = send_once(url, "GET", "/db/backup?noleader").body
+            # SQLite reads a file in memory only if its header does not ask for a write-ahead log.
+            found = contents_of(file[:18] + b"\1\1" + file[20:])
+            for name in sorted(truth.keys() | found.keys()):
+                if found.get(name) != truth.get(name):
+                    detail = f"{name}\nnode:   {found.get(name)}\nSQLite: {truth.get(name)}"
+                    raise Difference("final data", detail)
+
+    def _wait_for_followers(self) -> None:
+        self.operator.execute("PRAGMA user_version = 2")
+        target = "/db/query?level=none&q=SELECT+*+FROM+pragma_user_version"
+        wait_until(
+            lambda: all("[[2]]" in send_once(url, "GET", target).text for url in self.urls),
+            what="all nodes have the last write",
+        )
+
+    def _track(self, setup: tuple[str, ...]) -> None:
+        for kind, name in self.operator.execute(OBJECTS).fetchall():
+            if kind == "table" and name != "search":
+                self.operator.admin.track(name)
+                # Any trigger changes the order in which SQLite visits rows, so the model needs some too.
+                setup += tuple(
+                    f"CREATE TRIGGER _pyrqlite_{verb}_{name} AFTER {verb} ON {name} BEGIN SELECT 1; END"
+                    for verb in ("INSERT", "UPDATE", "DELETE")
+                )
+        self.states[0] = first_state(setup)
+
+    def _back_up(self) -> None:
+        file = io.BytesIO()
+        self.operator.admin.backup(file)
+        self._backup = file.getvalue(), self.states[-1]
+
+    def _write_without_driver(self, step: Step) -> None:
+        response = send_once(self.urls[0], "POST", "/db/execute", json.dumps([step.sql]).encode())
+        error = response.json["results"][0].get("error", "")
+        self.shell.load(self.states[-1], (0, 0))
+        truth = self.shell.run(step)
+        if bool(error) != bool(truth.error):
+            raise Difference("shell", f"{step}\nnode: {error}\nSQLite: {truth}")
+        self.states.append(self.shell.db.serialize("main"))
+
+    def _call(self, client: Client, model: Model, step: Step) -> None:
+        if not client.can_run(step) or (step.uses_state and not model.knows_functions):
+            return
+        is_plain_commit = step.call == "commit" and not client.block
+        told = client.run(step)
+        self.counts["statements"] += bool(step.sql)
+        self.counts["errors"] += bool(told.error)
+        if step.call == "rollback":
+            if told != Outcome():
+                raise Difference("rollback", str(told))
+            model.roll_back()
+        elif model.judge(step, told):
+            # After RAISE(ROLLBACK) outside of a block the transaction may be over, as in SQLite.
+            must_fail = is_plain_commit or client.block or told.in_transaction
+            if must_fail and not client.run(Step(step.client, "commit")).error:
+                raise Difference("commit of a failed transaction", f"after {step}\n{told}")
+            self._call(client, model, Step(step.client, "rollback"))

@@ -1,0 +1,99 @@
+"""Servers for programs, and the search for the smallest program that shows a difference."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from textwrap import indent
+from typing import TypeVar
+
+import apsw
+
+from pyrqlite.local_cluster import find_rqlited
+from rqlite_embedded import EmbeddedServer, Options
+from tests.model.oracle import first_state
+from tests.model.program import Difference, Program
+from tests.model.run import check
+from tests.rqlited import NodeOptions, running_cluster
+
+T = TypeVar("T")
+
+SERVERS = ("embedded", "rqlited", "cluster")
+
+
+class Checker(ExitStack):
+    """Runs programs on one kind of server. It starts one with `-fk` and one without, when they are needed."""
+
+    def __init__(self, server: str) -> None:
+        super().__init__()
+        self.server = server
+        self._urls: dict[bool, list[str]] = {}
+
+    def difference(self, program: Program, counts: Counter[str] | None = None) -> Difference | None:
+        if program.fk not in self._urls:
+            self._urls[program.fk] = self._start(program.fk)
+        try:
+            check(program, self._urls[program.fk], Counter() if counts is None else counts)
+        except Difference as difference:
+            return difference
+        return None
+
+    def report(self, program: Program, difference: Difference) -> str:
+        """Shrink the program, and return it as a Python file with the difference in a comment."""
+
+        def keep(smaller: Program) -> bool:
+            nonlocal program, difference
+            try:
+                first_state(smaller.setup)
+            except apsw.SQLError:
+                return False
+            found = self.difference(smaller)
+            if found is None or found.kind != difference.kind:
+                return False
+            program, difference = smaller, found
+            return True
+
+        keep(program._replace(asyncio=False, exactly_once=False, blocks=False))
+        for _ in range(2):
+            _shrink(program.steps, lambda steps: keep(program._replace(steps=steps)))
+            _shrink(program.setup, lambda setup: keep(program._replace(setup=setup)))
+        return f"{indent(str(difference), '# ')}\n{program.source(self.server)}\n"
+
+    def _start(self, fk: bool) -> list[str]:
+        if self.server == "embedded":
+            return [self.enter_context(EmbeddedServer(None, Options(fk=fk))).url]
+        binary = find_rqlited()
+        assert binary, "install rqlited, or set RQLITED_PATH"
+        directory = Path(self.enter_context(TemporaryDirectory()))
+        size = 3 if self.server == "cluster" else 1
+        return self.enter_context(
+            running_cluster(binary, directory, size, NodeOptions(foreign_keys=fk))
+        ).urls
+
+
+def _shrink(items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:
+    """Offer the items without ever smaller runs of them, from the end."""
+    size = len(items)
+    while size > 1:
+        size = (min(size, len(items)) + 1) // 2 or 1
+        for start in reversed(range(0, len(items), size)):
+            if keep(fewer := items[:start] + items[start + size :]):
+                items = fewer
+
+
+def refuses_too_much(counts: Counter[str]) -> bool:
+    """Whether the refusals that are allowed one by one are too many. Refusing all would never be wrong."""
+    return (
+        counts["needless conflicts"] > 5 + counts["commits"] * 0.05
+        or counts["unknown functions"] > 5 + counts["statements"] * 0.025
+    )
+
+
+def reproduce(server: str, program: Program) -> None:
+    """Run a program that a report has printed, and raise its difference."""
+    with Checker(server) as checker:
+        if difference := checker.difference(program):
+            raise difference

@@ -1,0 +1,269 @@
+"""Random statements from a grammar. Values are few, so that statements meet at the same rows.
+
+In a rule, `<name>` is another rule or a part of the table, and `$column` is a value for that column.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from itertools import count
+from random import Random
+from typing import Any
+
+from tests.model.program import NewKeys, Step
+from tests.model.schemas import Schema, additions, literal
+
+VALUES: dict[str, list[Any]] = {
+    "name": [*"abcdefghijkl", "a", "b", "A", "B", "a ", "é'", "1", 1, None],
+    "n": [*range(8), *range(5), *range(5), -1, 9, "2", 3.0, 1.5, None],
+    "state": ["new", "new", "paid", "done"],
+    "data": ['{"a":1}', '{"a":2}', '{"a":1}', "{}", "[]", None],
+    "small": [1, 1, 2, 3],
+}
+# The alternatives of each rule, with their weights.
+GRAMMAR: dict[str, dict[str, float]] = {
+    "where": {
+        "<by_key>": 20,
+        "<by_parent>": 4,
+        "name = $name": 4,
+        "<by_key> AND n = $n": 1,
+        "<by_key> AND n >= $small": 2,
+        "(<by_key> OR name = $name)": 1,
+        "id IN ($id, $id, $id)": 3,
+        "<by_prefix>": 1,
+        "id > $id": 1,
+        "n = $n": 1,
+        "state = $state AND n BETWEEN $small AND $n": 1,
+        "<rare_where>": 2,
+    },
+    "rare_where": {
+        "name IS NULL": 1,
+        "name IS $name": 1,
+        "$name = name COLLATE NOCASE": 1,
+        "lower(name) = $name": 1,
+        "name LIKE 'a%'": 1,
+        "NOT (<by_key>)": 1,
+        "json_extract(data, '$.a') = $small": 1,
+        "n IN (SELECT n FROM account WHERE state = $state)": 1,
+        "(<key>) IN (SELECT <key> FROM <t> WHERE state = $state ORDER BY n, <key> LIMIT 1)": 2,
+    },
+    "columns": {"*": 4, "id, name, n": 2, "n": 2, "id": 1, "n + 1 AS more, state": 1},
+    "read": {
+        "SELECT <columns> FROM <t> WHERE <where>": 12,
+        'SELECT "<t>"."id", "<t>"."n" FROM "<t>" WHERE <by_key> LIMIT 21': 3,
+        "SELECT 1 AS a FROM <t> WHERE <where> LIMIT 1": 2,
+        "SELECT <columns> FROM <t> WHERE <where> ORDER BY n DESC, <key>": 2,
+        "SELECT <columns> FROM <t> ORDER BY name, <key> LIMIT $small OFFSET 1": 1,
+        "SELECT count(*), sum(n), max(id) FROM <t> WHERE <where>": 2,
+        "SELECT state, count(*) FROM <t> GROUP BY state ORDER BY state": 1,
+        "SELECT c.id, c.n, p.name FROM <c> c JOIN <p> p ON <on> WHERE c.id = $child": 2,
+        "SELECT p.n, c.n FROM <p> p LEFT JOIN <c> c ON <on> WHERE p.name = $name": 2,
+        "SELECT id FROM <p> p WHERE NOT EXISTS (SELECT 1 FROM <c> c WHERE <on>)": 1,
+        "<rare_read>": 5,
+    },
+    "rare_read": {
+        "SELECT * FROM ranked": 2,
+        "SELECT * FROM report WHERE name = $name": 1,
+        "SELECT * FROM counter": 1,
+        "SELECT n FROM counter WHERE name = '<t>'": 1,
+        "SELECT * FROM audit ORDER BY id DESC LIMIT 3": 1,
+        "SELECT id, sum(n) OVER (ORDER BY <key>) AS running FROM <t> ORDER BY <key>": 0.5,
+        "WITH found AS (SELECT n FROM <t> WHERE <where>) SELECT n FROM found UNION ALL SELECT n FROM item": 1,
+        "SELECT name FROM pragma_table_info('<t>') ORDER BY cid": 0.3,
+        "<state>": 2,
+        "<search>": 2,
+    },
+    "state": {"SELECT last_insert_rowid() AS id": 1, "SELECT changes() AS n": 1},
+    "store_state": {
+        "UPDATE counter SET n = last_insert_rowid() WHERE name = 'all'": 1,
+        "REPLACE INTO counter VALUES ('changes', changes())": 1,
+    },
+    "set": {
+        "n = $n": 4,
+        "n = n + $small": 4,
+        "n = n - $small": 2,
+        "name = $name": 3,
+        "state = $state": 2,
+        "name = $name, n = $n, state = $state, data = $data": 3,
+        "<set_parent>": 2,
+        "id = $id": 1,
+        "data = json_set(data, '$.a', $small)": 1,
+        "n = CASE WHEN id = $id THEN $n ELSE n END": 1,
+        "n = (SELECT count(*) FROM orders WHERE state = $state)": 0.5,
+    },
+    "returning": {"": 8, " RETURNING id": 1, " RETURNING <columns>": 1},
+    "change": {
+        "UPDATE <t> SET <set> WHERE <where>": 20,
+        "DELETE FROM <t> WHERE <where>": 5,
+        "UPDATE OR IGNORE <t> SET <set> WHERE <by_key>": 0.5,
+        "UPDATE OR REPLACE <t> SET <set> WHERE <by_key>": 0.5,
+    },
+    "write": {
+        "<change><returning>": 30,
+        "UPDATE <c> AS c SET n = p.n FROM <p> p WHERE <on> AND p.name = $name": 0.5,
+        "UPDATE report SET n = $n WHERE name = $name": 0.5,
+        "REPLACE INTO counter SELECT '<t>', count(*) FROM <t> WHERE <where>": 0.5,
+        "<store_state>": 0.5,
+    },
+    "verb": {"INSERT": 20, "INSERT OR IGNORE": 2, "REPLACE": 2, "INSERT OR ROLLBACK": 0.3},
+    "upsert": {
+        "": 8,
+        " ON CONFLICT DO NOTHING": 1,
+        " ON CONFLICT (<unique>) DO UPDATE SET n = n + 1": 1,
+        " ON CONFLICT (<unique>) DO UPDATE SET name = excluded.name, n = excluded.n": 1,
+        " ON CONFLICT (<unique>) DO UPDATE SET state = excluded.state WHERE n < 3": 0.5,
+    },
+    "ddl": {
+        "<addition>": 4,
+        "<removal>": 2,
+        "ALTER TABLE <t> ADD COLUMN extra INT DEFAULT 4": 2,
+        "ALTER TABLE <t> DROP COLUMN extra": 0.5,
+        "ALTER TABLE <t> RENAME COLUMN extra TO other": 0.5,
+        "CREATE TABLE IF NOT EXISTS copy AS SELECT id, n FROM <t> ORDER BY <key>": 1,
+        "DROP TABLE IF EXISTS copy": 0.5,
+    },
+    "mistake": {
+        "SELECT missing FROM <t>": 1,
+        "UPDATE <t> SET extra = $n WHERE <by_key>": 2,
+        "DELETE FROM copy WHERE n = $n": 1,
+        "UPDATE <t> SET n = 'many' WHERE <by_key>": 1,
+        "UPDATE <t> SET data = json(name) WHERE <by_key>": 1,
+    },
+}
+
+
+class Statements:
+    """Writes steps of client 0 about `table`."""
+
+    def __init__(self, random: Random, schema: Schema) -> None:
+        self.random = random
+        self.schema = schema
+        self.table = self._child = schema.tables[1]
+        self._tags = count(1)
+        self._values: list[Any] = []  # `#3` in a text stands for the fourth of these
+
+    def turn_to_any_table(self) -> None:
+        self.table = self.random.choices(self.schema.tables, [4, 2, 1])[0]
+        self._child = self.table if self.table.parent else self.schema.tables[1]
+
+    def step(self, rule: str, style: str = "") -> Step:
+        """Return a statement whose values are written as `?`, `:name` or `literal`; by default, any."""
+        return Step(0, "execute", *self._bind(self.expand(rule), style))
+
+    def many(self) -> Step:
+        """Return an `executemany`."""
+        if self.random.random() < 0.6:
+            automatic = self.table.has_automatic_key and self.random.random() < 0.5
+            rows = [self._row(automatic) for _ in range(3)]
+            verb = self.random.choice(["INSERT", "INSERT OR IGNORE"])
+            step = self._insert(verb, rows[:1], self.expand("<upsert>"), "?")
+            keys = step.keys and step.keys._replace(tags=tuple(row["tag"] for row in rows))
+            return Step(0, "executemany", step.sql, [tuple(row.values()) for row in rows], keys)
+        head = self.random.choice(
+            ["UPDATE <t> SET n = n + $small", "UPDATE <t> SET name = $name", "DELETE FROM <t>"]
+        )
+        steps = [self.step(f"{head} WHERE <by_key>", "?") for _ in range(3)]
+        return Step(0, "executemany", steps[0].sql, [step.parameters for step in steps])
+
+    def insert(self, style: str = "", *, automatic: bool = True, returning: bool = True) -> Step:
+        automatic = automatic and self.table.has_automatic_key and self.random.random() < 0.6
+        omitted = [c for c in ("n", "state", "data") if self.random.random() < 0.25]
+        rows = [self._row(automatic) for _ in range(self.random.choice([1, 1, 1, 1, 2, 3]))]
+        rows = [{c: value for c, value in row.items() if c not in omitted} for row in rows]
+        if automatic and len({str(row["name"]).lower().strip() for row in rows}) < len(rows):
+            del rows[1:]  # if one replaced another, nobody could ask for the key of the first
+        verb = "INSERT" if automatic and len(rows) > 1 else self.expand("<verb>")
+        tail = self.expand("<upsert>" * (verb == "INSERT") + "<returning>" * returning)
+        asks_rowid = automatic or self.random.random() < 0.3
+        return self._insert(verb, rows, tail, style)._replace(asks_rowid=asks_rowid)
+
+    def first_row(self, number: int) -> str:
+        row = self._row(True) | dict(zip(self.table.key, self.table.key_of(number), strict=True))
+        return self._insert("INSERT", [row], "", "literal").sql
+
+    def expand(self, text: str) -> str:
+        text = re.sub(r"<(\w+)>", lambda match: self.expand(self._choose(match[1])), text)
+        return re.sub(r"\$(\w+)", lambda match: self._hold(self._value(match[1])), text)
+
+    def _insert(self, verb: str, rows: list[dict[str, Any]], tail: str, style: str) -> Step:
+        # `@` marks where the model's statement names the key.
+        values = ", ".join(f"(@{', '.join(map(self._hold, row.values()))})" for row in rows)
+        text = f"{verb} INTO {self.table.name} (@{', '.join(rows[0])}) VALUES {values}{tail}"
+        sql, parameters = self._bind(text, style)
+        keyed = sql.replace("@", "id, ", 1)
+        for place in range(len(rows)):
+            keyed = keyed.replace("@", f"new_key({place}), ", 1)
+        keys = NewKeys(self.table.name, tuple(row["tag"] for row in rows), keyed)
+        return Step(
+            0, "execute", sql.replace("@", ""), parameters, None if "id" in rows[0] else keys
+        )
+
+    def _row(self, automatic: bool) -> dict[str, Any]:
+        key = zip(self.table.key, self.table.key_of(self.random.randint(1, 12)), strict=True)
+        values = {column: self._value(column) for column in ("name", "n", "state", "data")}
+        parent = self._parent() if self.table.parent else {}
+        return {**({} if automatic else dict(key)), **values, **parent, "tag": next(self._tags)}
+
+    def _number(self) -> int:
+        return self.random.choice([1, 1, 1, 2, 2, 3, 4, 5, self.random.randint(1, 12)])
+
+    def _key(self) -> dict[str, Any]:
+        key = dict(zip(self.table.key, self.table.key_of(self._number()), strict=True))
+        if isinstance(key["id"], int) and self.random.random() < 0.06:
+            key["id"] = self.random.choice([str(key["id"]), float(key["id"])])  # as from a URL
+        return key
+
+    def _parent(self) -> dict[str, Any]:
+        if not self.table.parent:
+            return {"state": self._value("state")}
+        if self.random.random() < 0.1:
+            return dict.fromkeys(self.table.reference)
+        return dict(
+            zip(self.table.reference, self.table.parent.key_of(self._number()), strict=True)
+        )
+
+    def _value(self, column: str) -> Any:
+        if column == "child":
+            return self._child.key_of(self._number())[-1]
+        return self._key()["id"] if column == "id" else self.random.choice(VALUES[column])
+
+    def _hold(self, value: Any) -> str:
+        self._values.append(value)
+        return f"#{len(self._values) - 1}"
+
+    def _equal(self, values: dict[str, Any]) -> list[str]:
+        return [f"{column} = {self._hold(value)}" for column, value in values.items()]
+
+    def _choose(self, rule: str) -> str:
+        if rule in GRAMMAR:
+            return self.random.choices(list(GRAMMAR[rule]), list(GRAMMAR[rule].values()))[0]
+        table, child, choice = self.table, self._child, self.random.choice
+        search = "SELECT rowid, name FROM search WHERE search MATCH 'a OR b OR c' ORDER BY rowid"
+        made = self.schema.statements
+        parts: dict[str, Callable[[], str]] = {
+            "t": lambda: table.name,
+            "c": lambda: child.name,
+            "p": lambda: (child.parent or child).name,
+            "on": lambda: child.join("c", "p"),
+            "key": lambda: ", ".join(table.key),
+            "unique": lambda: choice(["<key>", "name"]) if table.has_unique_name else "<key>",
+            "by_key": lambda: " AND ".join(self._equal(self._key())),
+            "by_prefix": lambda: self._equal(self._key())[0],
+            "by_parent": lambda: " AND ".join(self._equal(self._parent())),
+            "set_parent": lambda: ", ".join(self._equal(self._parent())),
+            "search": lambda: search if self.schema.has_search else "<read>",
+            "addition": lambda: choice(list(additions(table))),
+            "removal": lambda: "DROP " + choice(re.findall(r"(?:INDEX|TRIGGER) \w+", str(made))),
+        }
+        return parts[rule]()
+
+    def _bind(self, text: str, style: str) -> tuple[str, Any]:
+        style = style or self.random.choice(["?", "?", "?", ":name", "literal", "literal"])
+        if style == "literal":
+            return re.sub(r"#(\d+)", lambda match: literal(self._values[int(match[1])]), text), ()
+        places = [int(place) for place in re.findall(r"#(\d+)", text)]
+        if style == "?":
+            return re.sub(r"#\d+", "?", text), tuple(self._values[place] for place in places)
+        sql = re.sub(r"#(\d+)", lambda match: f":p{places.index(int(match[1]))}", text)
+        return sql, {f"p{places.index(place)}": self._values[place] for place in places}
