@@ -22,6 +22,7 @@ from pyrqlite import (
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import Outcome, Session
+from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._transport.io import AnswerLost
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Answering, Nodes, applied, options_of, results, session
@@ -104,8 +105,9 @@ class TestOneStatement:
 
     def test_upsert_that_may_have_updated_shows_no_old_rowid(self) -> None:
         sql = "INSERT INTO t(id) VALUES (1) ON CONFLICT(id) DO UPDATE SET a = 2"
-        outcome, _ = wrote(sql, None, applied({"last_insert_id": 99, "rows_affected": 1}))
-        assert outcome.lastrowid != 99
+        outcome, nodes = wrote(sql, None, applied({"last_insert_id": NO_ROWID, "rows_affected": 1}))
+        assert str(NO_ROWID) in str(nodes.sent[-1].request.body)
+        assert (outcome.lastrowid, outcome.pending_rowid) == (None, None)
         assert outcome.rowcount == 1
 
     def test_error_of_the_statement(self) -> None:
@@ -357,7 +359,7 @@ class TestQueue:
         outcome, nodes = wrote("INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True)
         assert "&queue" in nodes.sent[-1].request.target
         assert "&wait" not in nodes.sent[-1].request.target
-        assert outcome == Outcome()
+        assert (outcome.rowcount, outcome.lastrowid, outcome.changes) == (-1, None, None)
         _, nodes = wrote("DELETE FROM t", None, *self.REPLIES, queue=True, wait=True)
         assert "&queue" in nodes.sent[-1].request.target
         assert "&wait" in nodes.sent[-1].request.target
