@@ -72,6 +72,8 @@ class Database:
         self.local = None if options.local is None else FileFreshness(options.local)
         self.row_keys = KeyRanges()
         self.locks = LocalQueue()
+        # The driver's tables that this process has made. The cached schema may be older.
+        self.created_tables: set[str] = set()
         # Whether the table of idempotency keys exists, and when old ones were last deleted.
         self.has_idempotency_table = False
         self.trimmed_at: float | None = None
@@ -83,6 +85,11 @@ class Database:
         """Load the schema again before its next use, and drop reserved keys: tables may have changed."""
         self.schema_cache.expire()
         self.row_keys.clear()
+
+    def has_table(self, table: str) -> bool:
+        """Return whether this table of the driver is known to exist."""
+        schema = self.schema_cache.schema
+        return table in self.created_tables or (schema is not None and table in schema.tables)
 
     def note_write(self, time: int | None) -> None:
         """Note the time of an own write, which the local file has to reach; None if it is not known."""

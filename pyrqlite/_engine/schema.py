@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from pyrqlite._engine.dry_run import dry_run
-from pyrqlite._engine.session import Session, send_query
-from pyrqlite._engine.transaction.versions import CLOCK
+from pyrqlite._engine.session import Session, send_query, send_repeatable
+from pyrqlite._engine.transaction import tracking, versions
+from pyrqlite._plan.access import DEFINITION
+from pyrqlite._plan.definitions import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Item, Result, first_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
@@ -23,18 +27,68 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     cache = session.database.schema_cache
     if cache.is_fresh():
         return cache.schema
-    items: list[Item] = [*SCHEMA_QUERIES, CAPABILITIES_QUERY, CLOCK]
+    repairs = yield from _load(session)
+    if repairs and (yield from _repair_tracking(session, repairs)):
+        yield from _load(session)
+    return cache.schema
+
+
+def _load(session: Session) -> Flow[list[str]]:
+    """Put the schema in the cache. Return the statements that give tracked tables their triggers back."""
+    cache = session.database.schema_cache
+    items: list[Item] = [*SCHEMA_QUERIES, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
     try:
         answer = yield from send_query(session, items, "strong")
     except OperationalError as error:
         if error.http_status != 401:
             raise
         cache.put(None)
-        return None
+        return []
     *results, capabilities, clock = answer.results
     session.database.capabilities.note_result(capabilities)
-    cache.put(schema_from_results(results, cache.schema), session.database.clock.read(clock))
-    return cache.schema
+    schema, tracked = schema_from_results(results, cache.schema), tracking.names_in(clock)
+    session.database.created_tables.clear()
+    cache.put(schema, session.database.clock.read(clock))
+    session.database.clock.has_tracking = bool(tracked)
+    return tracking.repairs(schema, tracked)
+
+
+def _repair_tracking(session: Session, repairs: Sequence[str]) -> Flow[bool]:
+    """Return whether the repairs were applied. If not (the user may only read), the next load tries again."""
+    clock = session.database.clock
+    # Other programs may have written while the triggers were missing.
+    note = versions.check_and_note(DEFINITION.write_set, {}, clock.next(), waits=False)
+    items = [versions.raise_watermark(clock), *repairs, note]
+    try:
+        answer = yield from send_repeatable(session, items, EXECUTE._replace(is_transaction=True))
+    except OperationalError as error:
+        if error.http_status != 401:
+            raise
+        return False
+    return first_error(answer.results) is None
+
+
+def note_schema_change(session: Session) -> Flow[None]:
+    """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
+    session.database.expire_schema()
+    if session.database.clock.has_tracking:
+        with suppress(
+            OperationalError
+        ):  # the DDL is applied, and must not look as if it had failed
+            yield from current_schema(session)
+
+
+def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
+    """Return what a write has to assert if it was planned with these tables and views of a schema."""
+    return None if schema is None or not names else fingerprint(schema, names)
+
+
+def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
+    """Return whether the leader has other definitions than these, by a plain read."""
+    if expected is None:
+        return False
+    answer = yield from send_query(session, [[f"SELECT {expected.differs}", *expected.values]])
+    return bool(answer.results[0].check().values[0][0])
 
 
 def schema_from_results(results: Sequence[Result], previous: Schema | None) -> Schema:

@@ -11,8 +11,14 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
 from pyrqlite._engine.key_reservation import with_next_key_in_text
 from pyrqlite._engine.prepare import prepare
-from pyrqlite._engine.schema import current_schema, schema_after
+from pyrqlite._engine.schema import (
+    current_schema,
+    expected_definitions,
+    note_schema_change,
+    schema_after,
+)
 from pyrqlite._engine.script_state import ScriptState
+from pyrqlite._engine.send_write import OldSchemaError
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
@@ -22,6 +28,8 @@ from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
 from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
+from pyrqlite._plan.definitions import used_names
+from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
@@ -128,6 +136,24 @@ def write_script(
 
     `without_actions` are the indexes of those for which foreign keys must not change rows.
     """
+    writes = any(statement.kind is StatementKind.WRITE for statement in statements)
+    while True:
+        stored = (yield from current_schema(session)) if writes or without_actions else None
+        try:
+            return (yield from _attempt(session, statements, options, without_actions, stored))
+        except OldSchemaError:
+            session.database.expire_schema()
+
+
+def _attempt(
+    session: Session,
+    statements: Sequence[Statement],
+    options: CallOptions,
+    without_actions: Collection[int],
+    known: Schema | None,
+) -> Flow[Outcome]:
+    """Apply a script, if the schema before it is the `known` one."""
+    used = {ROW_KEYS}  # the tables and views that the plans rest on
     state = ScriptState(session.state, statements)
     items: list[Item] = [*state.lead]
     defined: set[str] = set()  # all names in the DDL so far
@@ -137,7 +163,6 @@ def write_script(
         results = (yield from dry_run(session, [*items, query])).results
         return bool(results[-1].check().values[0][0])
 
-    known = (yield from current_schema(session)) if without_actions else None
     for index, statement in enumerate(statements):
         if index in without_actions and known is not None and known.enforces_foreign_keys:
             schema = schema or (yield from schema_after(session, items))
@@ -147,11 +172,12 @@ def write_script(
             schema = None
         elif schema is None and may_insert_into(statement, defined):
             # Its DEFAULTs are not in the cached schema.
-            readable = yield from current_schema(session)
-            schema = readable and (yield from schema_after(session, items))
+            schema = known and (yield from schema_after(session, items))
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
-            current = yield from current_schema(session)
+            current = known
+        if known is not None:
+            used |= used_names(statement, known, frozenset())
         planned = _plan_with_keys(statement, current, is_after_ddl=bool(defined))
         prepared = prepare(session, planned, [()], options, state=state.values)
         cached = session.database.schema_cache.schema
@@ -166,13 +192,16 @@ def write_script(
             options,
             UNKNOWN if all(each.kind in _ROW_KINDS for each in statements) else DEFINITION,
             None,
+            expected=expected_definitions(known, frozenset(used)),
             begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
         )
         state.note(answer.results)
+    except OldSchemaError:
+        raise  # nothing has run
     except BaseException:
         state.forget()
         raise
-    session.database.expire_schema()
+    yield from note_schema_change(session)
     return Outcome()
 
 

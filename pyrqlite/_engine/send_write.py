@@ -39,6 +39,7 @@ from pyrqlite._engine.session import (
 )
 from pyrqlite._engine.transaction import tracking, versions
 from pyrqlite._plan.counts import set_rowid
+from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
@@ -90,6 +91,7 @@ def send_write(
     begins_with_write: bool = False,
     makes_rowid: bool = False,
     resets_rowid: bool = False,
+    expected: Fingerprint | None = None,
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
 
@@ -101,16 +103,17 @@ def send_write(
     several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
-    Raises NewerError if the notes find that something else was written.
+    Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
+    the `expected` ones.
     """
     is_idempotent = session.options.exactly_once and not endpoint.is_queued
     if not endpoint.is_queued:
         endpoint = endpoint._replace(is_transaction=True)
     reset = set_rowid() if resets_rowid else []
-    lead = [] if begins_with_write and not reset else [versions.TAKE_LOCK]
+    lead = _first_statements(expected, begins_with_write and not reset)
     schema = session.database.schema_cache.schema
     if schema is not None and schema.tracked:
-        lead, notes = [tracking.BEGIN], [tracking.END, *notes]
+        lead, notes = [*lead, tracking.BEGIN], [tracking.END, *notes]
     request = _WriteRequest(endpoint, [*lead, *reset], items, notes, timeout, makes_rowid)
     began = time.monotonic()
     # Nobody sees an error of a queued write.
@@ -140,6 +143,12 @@ def send_write(
             return answer
 
 
+def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:
+    if expected is not None:
+        return [versions.assert_schema(expected)]
+    return [] if begins_with_write else [versions.TAKE_LOCK]
+
+
 class _WriteRequest(NamedTuple):
     """The statements of a write, between those of the driver, and how to send them."""
 
@@ -163,7 +172,7 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
                 session.database.note_write(None)
             return answer
         sent = [*lead, *items, *notes]
-        answer = yield from send_statements(session, endpoint, sent, timeout, RequestKind.WRITE)
+        answer = yield from _send_after_watermark(session, endpoint, sent, timeout)
         if endpoint.waits:
             session.database.note_write(None)
         return answer if endpoint.is_queued else _own_results(session, request, answer, len(lead))
@@ -177,6 +186,21 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
     except (UnicodeEncodeError, NewerError, _HeldError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
+
+
+def _send_after_watermark(
+    session: Session, endpoint: Endpoint, items: Sequence[Item], timeout: float | None
+) -> Flow[Answer]:
+    """Send a write after a look for a restore. If that fails, the first item has the error."""
+    lead = [versions.raise_watermark(session.database.clock)]
+    if not endpoint.is_queued:
+        lead += versions.KEEP_SO_FAR
+    answer = yield from send_statements(
+        session, endpoint, [*lead, *items], timeout, RequestKind.WRITE
+    )
+    if len(answer.results) > len(lead):
+        session.database.clock.watermark = int(lead[0][1])
+    return Answer(answer.results[len(lead) :] or answer.results[-1:])
 
 
 def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
@@ -193,11 +217,17 @@ def _move_clock(session: Session) -> Flow[None]:
     pending_writes.set(())
     note = versions.check_and_note((), {}, session.database.clock.next(), waits=False)
     with suppress(OperationalError):  # the error of the write matters more
-        yield from send_repeatable(session, [note])
+        yield from send_repeatable(
+            session, [versions.raise_watermark(session.database.clock), note]
+        )
 
 
 class NewerError(Exception):
     """Something is newer than the note of a write says: nothing was applied."""
+
+
+class OldSchemaError(NewerError):
+    """A definition is not the one that a write was planned with: nothing was applied."""
 
 
 class _HeldError(Exception):
@@ -228,6 +258,8 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
     results, end = answer.results, before + len(request.items)
     if first_error(results) is not None:
         others = [*results[:before], *results[end:]]
+        if any(versions.is_old_schema(result.error) for result in others):
+            raise OldSchemaError
         if any(versions.is_conflict(result.error) for result in others):
             raise NewerError
         if any(versions.is_held(result.error) for result in others):
@@ -260,8 +292,7 @@ def checked_notes(
         session.database.row_keys.clear()  # keys may begin anew
     now = session.database.clock.next()
     notes = [versions.check_and_note(writes, observed, now, inserted, waits=waits)]
-    schema = session.database.schema_cache.schema
-    if SCHEMA in writes and schema is not None and ROW_KEYS in schema.tables:
+    if SCHEMA in writes and session.database.has_table(ROW_KEYS):
         notes.append(FORGET_ROW_KEYS)
     if session.database.local is not None:
         notes.append(versions.is_latest(now))
@@ -271,13 +302,13 @@ def checked_notes(
 # Tables of the driver
 
 
-def _create_tables(session: Session, tables: Iterable[str], *others: Item) -> Flow[None]:
-    """Create the version table and these tables of the driver, and run `others`; again if an answer is lost."""
+def _create_tables(session: Session, tables: Iterable[str]) -> Flow[None]:
+    """Create the version table and these tables of the driver; again if an answer is lost."""
     items: list[Item] = [create(VERSIONS)]
     clock = session.database.clock
     if clock.latest:  # there was a version table: perhaps another program has replaced the database
-        items.append(versions.begin(clock.next()))
-    items += [*map(create, tables), *others]
+        items += [versions.begin(clock.next()), versions.raise_watermark(clock)]
+    items += map(create, tables)
     try:
         answer = yield from IdempotentWrite(session, session.options.timeout).send_until_answered(
             EXECUTE, items
@@ -296,8 +327,7 @@ def _create_write_tables(session: Session) -> Flow[None]:
     tables = []
     if session.options.exactly_once:
         tables.append(IDEMPOTENCY_KEYS)
-    known = session.database.schema_cache.schema
-    if known is not None and ROW_KEYS in known.tables:
+    if session.database.has_table(ROW_KEYS):
         tables.append(ROW_KEYS)
     yield from _create_tables(session, tables)
     session.database.has_idempotency_table = session.options.exactly_once
@@ -315,12 +345,8 @@ def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow
     except ProgrammingError as error:
         if f"no such table: {table}" not in str(error):
             raise
-    notes = []
-    if table == ROW_KEYS:
-        # Others have to load the schema again: inserts outside of transactions avoid reserved keys from then on.
-        now = session.database.clock.next()
-        notes.append(versions.check_and_note([SCHEMA], {}, now, waits=False))
-    yield from _create_tables(session, [table], *notes)
+    yield from _create_tables(session, [table])
+    session.database.created_tables.add(table)
     return (yield from attempt())
 
 
@@ -367,7 +393,9 @@ class IdempotentWrite:
         if len(items) == 1:
             notes = [item(_STORE_COUNTS[request.makes_rowid], [self.key]), *notes]
         try:
-            answer = yield from self.send_until_answered(request.endpoint, [*lead, *items, *notes])
+            answer = yield from self.send_until_answered(
+                request.endpoint, [*lead, *items, *notes], moves_clock=True
+            )
         except OutcomeUnknownError:
             raise
         except Error:
@@ -389,7 +417,9 @@ class IdempotentWrite:
             # The keys are gone, and so is the only sign that the first attempt was applied.
             raise self._unknown(missing.error) from None
 
-    def send_until_answered(self, endpoint: Endpoint, items: Sequence[Item]) -> Flow[Answer]:
+    def send_until_answered(
+        self, endpoint: Endpoint, items: Sequence[Item], *, moves_clock: bool = False
+    ) -> Flow[Answer]:
         """Send a request that may be repeated without harm, until it is answered.
 
         Once an answer was lost, every failure to get one leaves the outcome unknown.
@@ -397,6 +427,12 @@ class IdempotentWrite:
         retries = Retries(self._session.cluster.once)
         while (yield from retries.next()):
             try:
+                if moves_clock:
+                    return (
+                        yield from _send_after_watermark(
+                            self._session, endpoint, items, self._timeout
+                        )
+                    )
                 return (
                     yield from send_statements(
                         self._session, endpoint, items, self._timeout, RequestKind.WRITE

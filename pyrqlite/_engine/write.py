@@ -11,8 +11,19 @@ from pyrqlite._engine.key_reservation import (
     check_key_taken,
 )
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
+from pyrqlite._engine.schema import (
+    current_schema,
+    expected_definitions,
+    has_changed,
+    note_schema_change,
+)
+from pyrqlite._engine.send_write import (
+    NewerError,
+    OldSchemaError,
+    checked_notes,
+    retry_missing_table,
+    send_write,
+)
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_repeatable
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan.access import (
@@ -21,7 +32,8 @@ from pyrqlite._plan.access import (
     Access,
 )
 from pyrqlite._plan.counts import NO_ROWID
-from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._plan.definitions import Fingerprint
+from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
@@ -61,6 +73,11 @@ def write(
 
 def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:
     """Apply a write as the cached schema demands."""
+    # Once the table of reserved keys exists, inserts have to avoid those.
+    expected = expected_definitions(plan.schema, plan.used_names | {ROW_KEYS})
+    # Nobody would hear that the assertion of a queued write has failed.
+    if options.queue and (yield from has_changed(session, expected)):
+        raise OldSchemaError
     keyed = yield from avoid_reserved_keys(session, plan, rows, is_queued=bool(options.queue))
     prepared = prepare(session, keyed.plan, keyed.rows, options)
     access = prepared.completed.access_for(prepared.given, plan.schema)
@@ -79,6 +96,7 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             makes_rowid=batch.makes_rowid,
             resets_rowid=batch.makes_rowid and counts.is_ambiguous,
             begins_with_write=True,
+            expected=None if options.queue else expected,
         )
         outcome = Outcome() if options.queue else batch.outcome(answer.results)
     except DatabaseError as error:
@@ -106,7 +124,7 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
     )
     check_all(answer.results)
     if statement.kind is StatementKind.DEFINITION:
-        session.database.expire_schema()
+        yield from note_schema_change(session)
     return Outcome()
 
 
@@ -115,7 +133,9 @@ def _vacuum(session: Session, text: str) -> Flow[None]:
     note = versions.check_and_note(
         UNKNOWN.write_set, {}, session.database.clock.next(), waits=False
     )
-    answer = yield from send_repeatable(session, [text, note])
+    answer = yield from send_repeatable(
+        session, [text, versions.raise_watermark(session.database.clock), note]
+    )
     session.database.note_write(None)
     check_all(answer.results)
 
@@ -138,6 +158,7 @@ def send_with_versions(
     begins_with_write: bool,
     makes_rowid: bool = False,
     resets_rowid: bool = False,
+    expected: Fingerprint | None = None,
 ) -> Flow[Answer]:
     """Send writes in one request that also raises the versions of their write set, for open transactions to see.
 
@@ -162,6 +183,7 @@ def send_with_versions(
         options.timeout,
         notes,
         begins_with_write=begins_with_write,
+        expected=expected,
         makes_rowid=makes_rowid,
         resets_rowid=resets_rowid,
     )

@@ -21,6 +21,7 @@ from pyrqlite._plan.columns import (
     with_long_reals,
 )
 from pyrqlite._plan.counts import Counts, plan_counts
+from pyrqlite._plan.definitions import used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
@@ -102,6 +103,13 @@ class Plan:
     def is_volatile(self) -> bool:
         """Whether it may show or store something else each time, although the data are the same."""
         return is_volatile(self.statement.tree, self.schema, self.access.wide)
+
+    @cached_property
+    def used_names(self) -> frozenset[str]:
+        """The tables and views whose definitions it rests on."""
+        if self.schema is None:
+            return frozenset()
+        return used_names(self.statement, self.schema, self.access.wide.written)
 
     def access_for(self, rows: Sequence[Sequence[Value]], schema: Schema | None) -> Access:
         """Return the access for these rows of values, by its own schema or a later one."""

@@ -19,11 +19,19 @@ from pyrqlite._sql.statement import Statement
 T = TypeVar("T")
 N = TypeVar("N", bound=tree.Node)
 
+# What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
+INTERNAL_PREFIX = "_pyrqlite_"
+# The bytes of the definitions of the user's tables. A node makes sqlite_stat1 when it likes.
+SIZE_OF_TABLES = (
+    "SELECT coalesce(sum(length(CAST(sql AS BLOB))), 0) FROM main.sqlite_schema"
+    f" WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{INTERNAL_PREFIX}*'"
+)
 # One JSON text each. The first has to stay the first: it makes a connection with an old schema load the new one.
 # The pragmas leave out virtual tables and views, because a broken one would fail them all.
 SCHEMA_QUERIES: tuple[str, ...] = (
     "SELECT json_group_array(json_array(type, name, tbl_name, sql)) FROM main.sqlite_schema",
-    "SELECT json_array(schema_version, foreign_keys) FROM pragma_schema_version, pragma_foreign_keys",
+    f"SELECT json_array(schema_version, foreign_keys, ({SIZE_OF_TABLES}))"
+    " FROM pragma_schema_version, pragma_foreign_keys",
     "SELECT json_group_array(json_array(name, type, wr, strict)) FROM pragma_table_list"
     " WHERE schema = 'main'",
     'SELECT json_group_array(json_array(t.name, c.cid, c.name, c.type, c."notnull", c.dflt_value, c.pk,'
@@ -33,8 +41,6 @@ SCHEMA_QUERIES: tuple[str, ...] = (
     " c.name, c.coll)) FROM pragma_table_list AS t, pragma_index_list(t.name, 'main') AS i,"
     " pragma_index_xinfo(i.name, 'main') AS c WHERE t.schema = 'main' AND t.type = 'table' AND c.key",
 )
-# What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
-INTERNAL_PREFIX = "_pyrqlite_"
 ROWID_NAMES = ("rowid", "_rowid_", "oid")
 _MOST_PLANS = 2048
 _AFFINITIES = (
@@ -413,6 +419,7 @@ class Schema:
     triggers: Mapping[str, Sequence[Trigger]]
     tracked: frozenset[str] = frozenset()
     answers: tuple[str, ...] = field(default=(), repr=False)
+    size_of_tables: int = 0  # the result of SIZE_OF_TABLES
     # Views and virtual tables with their columns, once the server has told these; None if broken.
     described: dict[View | Table, Table | None] = field(default_factory=dict, repr=False)
 
@@ -433,13 +440,26 @@ class Schema:
         """Return the view of this name, in any case."""
         return self.views.get(fold(name))
 
+    @cached_property
+    def _texts(self) -> Mapping[str, Sequence[str]]:
+        found: dict[str, list[str]] = {}
+        for _, name, table, sql in json.loads(self.answers[0]):
+            if sql is not None:
+                is_own = name.startswith(INTERNAL_PREFIX)
+                found.setdefault(fold(table), []).append(name if is_own else sql)
+        return {table: sorted(texts) for table, texts in found.items()}
+
+    def texts_of(self, name: str) -> Sequence[str]:
+        """Return the SQL of a table or view (folded), its indexes and triggers; of the driver's own, the names."""
+        return self._texts.get(name, ())
+
     def defines_as(self, other: Schema, names: Iterable[str]) -> bool:
-        """Return whether the tables of these names have the same definition in another schema."""
+        """Return whether the tables and views of these folded names have the same definition in another schema."""
         return all(
-            (one := self.table(name)) is (two := other.table(name))
+            self.texts_of(name) == other.texts_of(name)
             or (
-                one is not None
-                and two is not None
+                (one := self.table(name)) is not None
+                and (two := other.table(name)) is not None
                 and (one.sql, one.unique_indexes) == (two.sql, two.unique_indexes)
                 and [each.sql for each in one.triggers] == [each.sql for each in two.triggers]
             )
@@ -487,7 +507,7 @@ def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> 
     """
     if previous is not None and previous.answers == tuple(answers):
         return previous
-    objects, [version, enforces], listed, columns, indexes = map(json.loads, answers)
+    objects, [version, enforces, size], listed, columns, indexes = map(json.loads, answers)
     triggers: dict[str, list[Trigger]] = {}
     views: dict[str, View] = {}
     texts: dict[str, str] = {}
@@ -518,7 +538,7 @@ def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> 
         if kind != "view"
     }
     return Schema(
-        version, bool(enforces), tables, views, triggers, frozenset(tracked), tuple(answers)
+        version, bool(enforces), tables, views, triggers, frozenset(tracked), tuple(answers), size
     )
 
 

@@ -14,6 +14,7 @@ from typing import BinaryIO
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
+from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import ProgrammingError
 
@@ -26,6 +27,10 @@ _LEAD = re.compile(
     rb"""(?:\s|--[^\n]*\n|/\*.*?(?:\*/|\Z)|\xef\xbb\xbf)*(\w+(?:\s+\w+){0,2})?""", re.DOTALL
 )
 _TRIGGER = re.compile(rb"CREATE(\s+TEMP|\s+TEMPORARY)?\s+TRIGGER", re.IGNORECASE)
+_ABOUT_OWN_TABLE = re.compile(
+    rb"""\s*(?:CREATE\s+TABLE|INSERT\s+INTO)\s+["'`\[]?(%s\w+)""" % INTERNAL_PREFIX.encode(),
+    re.IGNORECASE,
+)
 # The settings that a file may change while it runs. On a server they are off, except foreign keys with -fk.
 _RESTORABLE = words(
     """
@@ -40,7 +45,8 @@ class ScriptFile:
     """What a file of SQL does.
 
     `tables`: those that it creates. `settings`: the PRAGMAs that it sets. `skipped`: the bytes of the statements
-    that change no data and must not reach a server, such as `PRAGMA journal_mode = OFF`.
+    that change no data and must not reach a server, such as `PRAGMA journal_mode = OFF`; and those that create and
+    fill the driver's tables, since the database keeps its own.
     """
 
     has_transactions: bool = False
@@ -108,6 +114,10 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
             script.skipped.append(range(start, position))
         elif verb in ("ATTACH", "CREATE", "PRAGMA"):
             _note(script, text[start:position].decode(), range(start, position))
+        own = _ABOUT_OWN_TABLE.match(text, start, position)
+        if own is not None and own[1].decode() in script.tables:
+            follows = script.skipped and script.skipped[-1].stop == start
+            script.skipped.append(range(script.skipped.pop().start if follows else start, position))
         if verb in ("BEGIN", "COMMIT", "END", "RELEASE", "ROLLBACK", "SAVEPOINT"):
             transactions += not opened
             opened = _open_after(opened, text[start:position].decode())

@@ -8,10 +8,9 @@ from typing import BinaryIO
 
 from pyrqlite._cluster.send import send_request, unknown_outcome
 from pyrqlite._engine.session import Session, send_statements
-from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._engine.write import invalidate_transactions
-from pyrqlite._plan.driver_tables import CREATE, VERSIONS, create
-from pyrqlite._protocol.endpoints import EXECUTE, QUERY, REQUEST
+from pyrqlite._plan.driver_tables import CREATE, create
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY
 from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import Item, parse_answer
 from pyrqlite._sql.script_file import ScriptFile
@@ -112,7 +111,7 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
                 parameters=EXECUTE.parameters(),
                 upload=StatementsUpload(upload, cleanup),
             )
-        yield from _drop_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
+        yield from _create_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
     try:
         _check_loaded((yield from send_request(session.cluster, request)), source)
     except OutcomeUnknownError as error:
@@ -152,25 +151,18 @@ def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flo
     return rollback + script.cleanup(foreign_keys=bool(answer.results[0].values[0][0]))
 
 
-def _drop_own_tables(session: Session, tables: Sequence[str], timeout: float | None) -> Flow[None]:
-    """Drop those of the driver's own tables that a dump creates again.
-
-    The clock is read first, so that the changes recorded after the load are newer than all before it.
-    """
+def _create_own_tables(
+    session: Session, tables: Sequence[str], timeout: float | None
+) -> Flow[None]:
+    """Create the driver's tables of a dump: its statements for them are skipped, but its triggers use them."""
     if not tables:
         return
-    items: list[Item] = [
-        create(VERSIONS),
-        TAKE_LOCK,
-        CLOCK,
-        *(f"DROP TABLE IF EXISTS {t}" for t in tables),
-    ]
+    items: list[Item] = [*map(create, tables)]
     answer = yield from send_statements(
-        session, REQUEST, items, timeout, RequestKind.REPEATABLE_WRITE
+        session, EXECUTE, items, timeout, RequestKind.REPEATABLE_WRITE
     )
     for result in answer.results:
         result.check()
-    session.database.clock.read(answer.results[2])
 
 
 def _check_loaded(response: Response, source: SourceFile) -> None:

@@ -168,7 +168,9 @@ def snapshot(
 def change_schema(session: Session, statements: Sequence[str]) -> Flow[None]:
     """Run these statements as one script; raise ProgrammingError if a transaction is open."""
     check_no_transaction(session, "the schema is changed")
+    session.database.expire_schema()  # a new load repairs the triggers of a renamed table
     yield from write_script(session, [*map(parse, statements)], call_options(session.options))
+    session.database.clock.has_tracking = True
 
 
 def check_no_transaction(session: Session, what: str) -> None:

@@ -24,6 +24,7 @@ from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer
 from pyrqlite._transport.io import AnswerLost, NotSent
+from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader, results, session
 
 WRITE = "UPDATE t SET n = n + 1"

@@ -62,7 +62,7 @@ def test_the_drivers_own_writes_do_not_pass_for_those_of_others(
     other.admin.track("t")
     query(one, "SELECT a FROM t WHERE id = 1")
     one.execute("INSERT INTO plain VALUES (1, 1)")
-    seen = "SELECT name FROM _pyrqlite_versions WHERE n = (SELECT max(n) FROM _pyrqlite_versions)"
+    seen = "SELECT name FROM _pyrqlite_versions WHERE n = (SELECT n FROM _pyrqlite_versions WHERE name = '')"
     other.execute("UPDATE t SET a = 2 WHERE id = 2")
     assert sorted(query(other, seen)) == [("",), ("t*",), ("t:2",)]
     one.commit()
@@ -87,3 +87,33 @@ def test_old_ones_are_looked_for(
     outsider("UPDATE t SET a = a + 1")
     with pytest.raises(SerializationError):
         one.commit()
+
+
+@pytest.mark.parametrize("way", ["statements", "script", "transaction", "outsider"])
+@pytest.mark.parametrize(
+    ("migration", "table"),
+    [
+        ("ALTER TABLE t RENAME TO new", "new"),
+        ("CREATE TABLE new (a); DROP TABLE t; ALTER TABLE new RENAME TO t", "t"),
+        ("ALTER TABLE t RENAME TO old; CREATE TABLE t (a); DROP TABLE old", "t"),
+    ],
+)
+def test_tracking_outlasts_a_migration(
+    way: str, migration: str, table: str, one: Connection, other: Connection, outsider: Execute
+) -> None:
+    other.admin.track("t")
+    if way == "script":
+        other.executescript(migration)
+    elif way == "outsider":
+        outsider(migration)
+        other.execute(f"DELETE FROM {table}")
+    else:
+        for statement in migration.split(";"):
+            (one if way == "transaction" else other).execute(statement)
+        one.commit()
+    outsider(f"DELETE FROM _pyrqlite_versions WHERE name = '{table}*'")
+    outsider(f"INSERT INTO {table} (a) VALUES (1)")
+    assert query(other, f"SELECT 1 FROM _pyrqlite_versions WHERE name = '{table}*'") == [(1,)]
+    other.admin.untrack(table)
+    other.execute(f"DELETE FROM {table}")
+    assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []

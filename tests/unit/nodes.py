@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -13,7 +14,6 @@ import pyrqlite
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._engine.session import CallOptions, Session, call_options
-from pyrqlite._engine.transaction.versions import check_and_note
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._runner import Sender, run
 from pyrqlite._sql.schema import Schema
@@ -104,7 +104,9 @@ class Sent:
         return [each for each in self.statements if not _is_of_driver(each)]
 
 
-_MOVE = json.dumps([[check_and_note((), {}, 0, waits=False)[0]]])[:-2].encode()
+_MOVE = re.compile(
+    rb'\[\["INSERT INTO _pyrqlite_versions [^"]*",\d+,\d+\],\["REPLACE INTO _pyrqlite_versions'
+)
 
 
 def _one_cluster(step: SendAll) -> list[SendResult]:
@@ -151,9 +153,9 @@ class Nodes:
     def send(self, node: Node, request: Request) -> Response:
         # Each step has a watch of its own: what is sent is the same all the same.
         sent = Sent(node, request._replace(watch=None))
-        if (request.body or b"").startswith(_MOVE):
+        if _MOVE.match(request.body or b""):
             self.moves += 1
-            return Response(200, {}, results({"rows_affected": 1}).body, node)
+            return Response(200, {}, results({}, {"rows_affected": 1}).body, node)
         self.sent.append(sent)
         assert self._replies, f"nobody expected a request number {len(self.sent)}: {request}"
         reply = self._replies.pop(0)

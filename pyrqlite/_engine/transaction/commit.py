@@ -6,8 +6,18 @@ from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic
 
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.send_write import NewerError, checked_notes, retry_missing_table, send_write
+from pyrqlite._engine.schema import (
+    current_schema,
+    expected_definitions,
+    note_schema_change,
+)
+from pyrqlite._engine.send_write import (
+    NewerError,
+    OldSchemaError,
+    checked_notes,
+    retry_missing_table,
+    send_write,
+)
 from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._engine.transaction.history import History
@@ -16,7 +26,8 @@ from pyrqlite._engine.transaction.replay import repeat, replay
 from pyrqlite._engine.transaction.rowids import needs_reset, note_rowids
 from pyrqlite._engine.transaction.steps import Observation
 from pyrqlite._engine.write import check_all
-from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._plan.definitions import Fingerprint
+from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result
@@ -29,7 +40,7 @@ _MOST_ATTEMPTS = 30
 _ATTEMPTS_BEFORE_LOCK = 2
 # After more attempts the others have to wait. Else a transaction that reads a whole table might never end.
 _ATTEMPTS_BEFORE_HOLD = 10
-# Other programs do not note what they write. If the first read is older, reads of untracked tables are repeated.
+# Other programs do not note what they write. If the first read is older, the reads are repeated.
 _MAX_UNCHECKED_SECONDS = 0.02
 _TOO_BUSY = (
     "other clients change what this transaction has read faster than it can be validated: run the transaction "
@@ -56,27 +67,36 @@ class Commit:
             return
         yield from self._apply_and_unlock()
         if self._history.changes_schema:
-            self._session.database.expire_schema()
+            yield from note_schema_change(self._session)
 
     def _unversioned_reads(self) -> list[Observation]:
         """Return the reads that may be stale although no version says so, which would be a lost update."""
-        history, schema = self._history, self._session.database.schema_cache.schema
+        history = self._history
         if history.age <= _MAX_UNCHECKED_SECONDS and not history.has_read_follower:
             return []
-        tracked = frozenset() if schema is None or history.has_read_follower else schema.tracked
+        # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
         recently = monotonic() - _MAX_UNCHECKED_SECONDS
         return [
             each
             for each in history.observations
             if each.is_repeatable
-            and each.access.tables - tracked
+            and each.access.tables
             and not (each.follows_writes and each.seen_at > recently)
         ]
 
-    def _validated_read_set(self, *, is_first: bool) -> Flow[dict[Region, int]]:
+    def _validated_read_set(
+        self, *, is_first: bool, is_schema_old: bool
+    ) -> Flow[dict[Region, int]]:
         """Compare what is in doubt, and return the versions that the commit has to assert."""
         session, history = self._session, self._history
-        due = self._unversioned_reads() if is_first else (yield from _outdated(session, history))
+        if is_schema_old:
+            yield from _validate_plans(session, history)
+            # The change may have had no note, so no version says what it has touched.
+            due = history.affected([EVERYTHING])
+        elif is_first:
+            due = self._unversioned_reads()
+        else:
+            due = yield from _outdated(session, history)
         if not needs_replay(history):
             yield from repeat(session, history, due)
             return history.observed()
@@ -123,6 +143,13 @@ class Commit:
         note_rowids(history.writes, answer.results)
         return answer.results
 
+    def _expected_definitions(self) -> Fingerprint | None:
+        """Return what the commit asserts. It also finds out that others have begun to reserve keys."""
+        names = frozenset(self._history.used_names)
+        if not self._session.database.has_table(ROW_KEYS):
+            names |= {ROW_KEYS}
+        return expected_definitions(self._history.schema, names)
+
     def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
         """Send the writes; if something that was read is newer, validate it and send them again.
 
@@ -131,15 +158,17 @@ class Commit:
         session, history = self._session, self._history
         timeout = session.options.timeout
         begins_with_write = history.writes[0].is_dml
-        has_hold = False
+        has_hold, is_schema_old = False, history.has_mixed_schemas
         try:
             for attempt in range(_MOST_ATTEMPTS):
                 if attempt >= _ATTEMPTS_BEFORE_HOLD:
                     yield from _send_hold(session, versions.hold(session.database.clock.next()))
                     has_hold = True
-                observed = yield from self._validated_read_set(is_first=not attempt)
+                observed = yield from self._validated_read_set(
+                    is_first=not attempt, is_schema_old=is_schema_old
+                )
                 notes = checked_notes(session, history.write_set, observed, waits=not has_hold)
-                with suppress(NewerError):
+                try:
                     answer = yield from send_write(
                         session,
                         items,
@@ -148,8 +177,11 @@ class Commit:
                         notes,
                         begins_with_write=begins_with_write,
                         resets_rowid=needs_reset(history.writes),
+                        expected=self._expected_definitions(),
                     )
                     break
+                except NewerError as newer:
+                    is_schema_old = isinstance(newer, OldSchemaError)
                 self.conflicts += 1
             else:
                 raise SerializationError(_TOO_BUSY)
@@ -208,12 +240,17 @@ def _outdated(session: Session, history: History) -> Flow[list[Observation]]:
     answer = yield from send_query(session, [versions.newer_names(observed)], "linearizable")
     newer = [row[0] for row in answer.results[0].check().values]
     if SCHEMA in newer:
-        session.database.expire_schema()
-        schema = yield from current_schema(session)
-        if schema is None or not history.means_same_in(
-            schema, session.database.schema_cache.time_of(schema)
-        ):
-            raise SerializationError(
-                "another client has changed the schema of what this transaction uses: run the transaction again"
-            )
+        yield from _validate_plans(session, history)
     return history.affected(newer)
+
+
+def _validate_plans(session: Session, history: History) -> Flow[None]:
+    """Load the schema. Raises SerializationError if a statement means something else by it."""
+    session.database.expire_schema()
+    schema = yield from current_schema(session)
+    if schema is None or not history.means_same_in(
+        schema, session.database.schema_cache.time_of(schema)
+    ):
+        raise SerializationError(
+            "another client has changed the schema of what this transaction uses: run the transaction again"
+        )

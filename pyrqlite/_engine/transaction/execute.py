@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from pyrqlite._engine.prepare import Rows, prepare
-from pyrqlite._engine.schema import current_schema
+from pyrqlite._engine.schema import (
+    current_schema,
+    expected_definitions,
+    has_changed,
+)
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import refuse_sequence_read
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
@@ -16,7 +20,13 @@ from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
+from pyrqlite.errors import (
+    DatabaseError,
+    NotSupportedError,
+    OperationalError,
+    ProgrammingError,
+    SerializationError,
+)
 
 
 def execute_in(
@@ -72,11 +82,30 @@ def _execute(
         raise OperationalError("cannot VACUUM from within a transaction")
     earlier_writes = len(transaction.history.writes)
     write = WritePlan.of(statement, schema)
-    outcome = yield from write_in(session, transaction, write, rows, options)
+    try:
+        outcome = yield from write_in(session, transaction, write, rows, options)
+    except ProgrammingError as error:
+        yield from _check_columns(session, transaction, write, error)
+        raise
     if kind is StatementKind.WRITE and rows:
         _infer_state(transaction, write, len(rows), outcome)
     _note_told(transaction, earlier_writes, outcome)
     return outcome
+
+
+def _check_columns(
+    session: Session, transaction: Transaction, write: WritePlan, error: ProgrammingError
+) -> Flow[None]:
+    """Raise SerializationError if a missing column may be one that the driver has added by an old schema."""
+    if "column" not in str(error) or transaction.history.changes_schema:
+        return
+    if (yield from has_changed(session, expected_definitions(write.schema, write.used_names))):
+        session.database.expire_schema()
+        conflict = SerializationError(
+            f"another client has changed the schema ({error}): run the transaction again"
+        )
+        yield from transaction.abort(conflict)
+        raise conflict from error
 
 
 def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome: Outcome) -> None:
@@ -120,11 +149,33 @@ def _schema(
         ignores_schema(statement)
         or (transaction.copy is not None and transaction.copy.knows(statement))
     ):
-        return (yield from transaction.own_schema())
+        own = yield from transaction.own_schema()
+        transaction.history.note_names(plan(statement, own))
+        return own
     if statement.kind is StatementKind.DEFINITION and not transaction.history.has_used_data:
         # The commit compares it with what the names meant before, so it must not be an old one.
         session.database.expire_schema()
     schema = yield from current_schema(session)
+    if schema is not None and _looks_first(session, transaction, statement, schema):
+        expected = expected_definitions(schema, plan(statement, schema).used_names)
+        if (yield from has_changed(session, expected)):
+            session.database.expire_schema()
+            schema = yield from current_schema(session)
     if schema is not None:
-        transaction.history.note_schema(schema, session.database.schema_cache.time_of(schema))
+        time = session.database.schema_cache.time_of(schema)
+        transaction.history.note_schema(schema, time, plan(statement, schema))
     return schema
+
+
+def _looks_first(
+    session: Session, transaction: Transaction, statement: Statement, schema: Schema
+) -> bool:
+    """Return whether to compare the schema before a write, so that an old one does not fail the commit.
+
+    That is worth a read if the table is unknown, and for programs for `sqlite3`, which repeat no transaction.
+    """
+    history = transaction.history
+    if statement.kind is not StatementKind.WRITE or history.changes_schema:
+        return False
+    new = plan(statement, schema).used_names - history.used_names
+    return any(session.mode.like_sqlite3 or not schema.texts_of(name) for name in new)

@@ -20,11 +20,13 @@ from pyrqlite._engine.transaction.steps import (
     Write,
 )
 from pyrqlite._plan.access import ONLY_SCHEMA, Access
+from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import StatementKind
 from pyrqlite.errors import (
     DatabaseError,
     InvalidStatementError,
@@ -82,8 +84,14 @@ class History:
         self._followed_writes = 0
         # The tables that writes have used, also undone ones.
         self._tables_of_writes: set[str] = set()
-        # The schemas that statements were planned with, and the time of the oldest.
-        self._schemas: set[Schema] = set()
+        # The tables and views that the plans rest on, and the schema that the commit asserts for them.
+        self.used_names: set[str] = set()
+        self.schema: Schema | None = None
+        # The schemas that statements were planned with, each with the names that its writes rest on; and the time
+        # of the oldest.
+        self._schemas: dict[Schema, set[str]] = {}
+        # Two of them define a used name differently, so that one assertion does not cover all plans.
+        self.has_mixed_schemas = False
         self._schema_time: int | None = None
         # When the first observation was made, by `monotonic`.
         self._began: float | None = None
@@ -173,7 +181,7 @@ class History:
         self._compacted, self._readers = {**self.read_set.times}, {}
         names = [savepoint.name for savepoint in self.savepoints]
         self.steps, self.observations, self.savepoints = [], [], []
-        self.own, self._schemas = OwnRows(), set()
+        self.own, self._schemas = OwnRows(), {}
         for name in names:
             self.savepoint(name)
 
@@ -316,10 +324,21 @@ class History:
 
     # The schema
 
-    def note_schema(self, schema: Schema, time: int) -> None:
+    def note_schema(self, schema: Schema, time: int, plan: Plan) -> None:
         """Note that a statement was planned with this schema, which was loaded at this time."""
-        self._schemas.add(schema)
+        if (old := self.schema) is not None and old is not schema:
+            self.has_mixed_schemas |= any(
+                old.texts_of(name) != schema.texts_of(name) for name in self.used_names
+            ) or (schema.enforces_foreign_keys and old.size_of_tables != schema.size_of_tables)
+        self.schema = schema
+        self.note_names(plan)
         self._schema_time = time if self._schema_time is None else min(time, self._schema_time)
+
+    def note_names(self, plan: Plan) -> None:
+        """Note the definitions that a statement rests on."""
+        self.used_names |= plan.used_names
+        if self.schema is not None and plan.statement.kind is not StatementKind.READ:
+            self._schemas.setdefault(self.schema, set()).update(plan.used_names)
 
     def means_same_in(self, schema: Schema, time: int) -> bool:
         """Return whether all statements mean the same by another schema, of this time.
@@ -327,12 +346,12 @@ class History:
         Reads are repeated, so they may use changed tables. Writes may not: what they return and the defaults that
         the driver has filled in are those of the old table.
         """
-        self._schema_time = time
+        self.schema, self._schema_time, self.has_mixed_schemas = schema, time, False
         statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
         return (
             not self._compacted
             and all(each.find_access(schema) == each.access for each in statements)
-            and all(schema.defines_as(old, self._tables_of_writes) for old in self._schemas)
+            and all(schema.defines_as(old, names) for old, names in self._schemas.items())
         )
 
     # Savepoints

@@ -106,6 +106,8 @@ class Lock:
                 yield from _send(session, lock_queue.release([other]))
             yield Sleep(_PAUSE_SECONDS)
             results = (yield from send_query(session, [query])).results
+            if results[-1].error == f"no such table: {QUEUE}":
+                return  # a restore has ended all locks
 
     def release(self) -> Flow[None]:
         """Give the lock up, and delete its tickets."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pyrqlite._engine.transaction import versions
-from pyrqlite._plan.regions import Region
+from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._protocol.messages import Item, Result
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
@@ -55,6 +55,8 @@ class ReadSet:
         """Take the result of `probe` at this time, and return the regions that are newer than their reads."""
         if result.error is not None:  # there is no version table yet
             return []
+        if time < self._last_read:  # a restore, or a node that lags
+            return [EVERYTHING]
         newer = [Region(name) for name, n in result.values if n > self.times.get(name, n)]
         if not newer:
             self._valid_until = max(self._valid_until, time)

@@ -1,20 +1,31 @@
 """Tracked tables: triggers note the writes of other programs in the version table.
 
 During a write of the driver, which notes more exactly what it changes, a row of that table turns the triggers off.
+
+A migration that rebuilds a table drops its triggers. So the version table also has a row for each tracked name.
 """
 
 from __future__ import annotations
 
+import json
+
+from pyrqlite._engine.transaction.versions import TIME
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.regions import ANYTHING, Region
+from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.layout import one_line
-from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 
 BEGIN = (
     f"INSERT INTO {VERSIONS} VALUES ('driver', 1) ON CONFLICT (name) DO UPDATE SET n = excluded.n"
 )
 END = f"DELETE FROM {VERSIONS} WHERE name = 'driver'"
+_ROW = f"{INTERNAL_PREFIX}tracked "
+CLOCK_AND_NAMES = (
+    f"{TIME}, json_group_array(substr(name, {len(_ROW) + 1})) FROM {VERSIONS}"
+    f" WHERE name GLOB '{_ROW}*'"
+)
 _EVENTS = ("INSERT", "UPDATE", "DELETE")
 
 
@@ -22,9 +33,9 @@ def track(table: str) -> list[str]:
     """Return the statements that create the triggers of a table."""
     write_set = (ANYTHING, Region.unspecified_rows(fold(table)), Region.whole_table(fold(table)))
     rows = ", ".join(f"({quote_text(region)})" for region in write_set)
-    return [
+    triggers = [
         one_line(f"""
-            CREATE TRIGGER IF NOT EXISTS {_name(table, event)} AFTER {event} ON {quote_name(table)}
+            CREATE TRIGGER IF NOT EXISTS {quote_name(_name(table, event))} AFTER {event} ON {quote_name(table)}
             WHEN NOT EXISTS (SELECT 1 FROM {VERSIONS} WHERE name = 'driver')
             BEGIN
                 INSERT INTO {VERSIONS}
@@ -37,12 +48,39 @@ def track(table: str) -> list[str]:
         """)
         for event in _EVENTS
     ]
+    return [*triggers, f"REPLACE INTO {VERSIONS} VALUES ({quote_text(_ROW + fold(table))}, 0)"]
 
 
 def untrack(table: str) -> list[str]:
     """Return the statements that drop the triggers of a table."""
-    return [f"DROP TRIGGER IF EXISTS {_name(table, event)}" for event in _EVENTS]
+    forget = f"DELETE FROM {VERSIONS} WHERE name = {quote_text(_ROW + fold(table))}"
+    return [*(_drop(_name(table, event)) for event in _EVENTS), forget]
+
+
+def names_in(result: Result) -> frozenset[str]:
+    """Return the tracked names in the result of CLOCK_AND_NAMES; none if there is no version table yet."""
+    return frozenset(() if result.error is not None else json.loads(result.values[0][1]))
+
+
+def repairs(schema: Schema, names: frozenset[str]) -> list[str]:
+    """Return the statements that track rebuilt and renamed tables again. `names` are the tracked names.
+
+    After a rename both names are tracked: some migrations move the old table away, and then make the new one.
+    """
+    drops: list[str] = []
+    creations: list[str] = []
+    for name in sorted((names | schema.tracked) & schema.tables.keys()):
+        found = {text for text in schema.texts_of(name) if text.startswith(INTERNAL_PREFIX)}
+        is_intact = name in names and found == {_name(name, event) for event in _EVENTS}
+        if schema.tables[name].kind == "table" and not is_intact:
+            drops += map(_drop, sorted(found))
+            creations += track(schema.tables[name].name)
+    return drops + creations
+
+
+def _drop(trigger: str) -> str:
+    return f"DROP TRIGGER IF EXISTS {quote_name(trigger)}"
 
 
 def _name(table: str, event: str) -> str:
-    return quote_name(f"{INTERNAL_PREFIX}{event.lower()}_{fold(table)}")
+    return f"{INTERNAL_PREFIX}{event.lower()}_{fold(table)}"

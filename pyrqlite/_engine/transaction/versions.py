@@ -15,6 +15,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.regions import ANYTHING, BUCKET_MASK, EVERYTHING, SCHEMA, Partition, Region
 from pyrqlite._protocol.messages import Item, Result, dumps, item
@@ -85,6 +86,30 @@ _CHANGED_SINCE = one_line(f"""
     -- If the clock has not moved, SQLite looks at no range.
     WHERE (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') > ?1 AND n > ?1
 """)
+# The time of the last request to write, refused or not. Unlike the clock it is the same on all nodes, so only a
+# restore can put it behind a time that a client has seen.
+_WATERMARK = "watermark"
+# The triggers of tracked tables move the clock by one for each row, and not the watermark.
+_MOST_TRACKED_ROWS = 1_000_000
+_RAISE_WATERMARK = one_line(f"""
+    INSERT INTO {VERSIONS}
+    SELECT column1, ?1 + 2 * (column1 = '{_WATERMARK}')
+    FROM (VALUES ('{_WATERMARK}'), ('{_CLOCK_NAME}'), ('{EVERYTHING}'))
+    WHERE column1 = '{_WATERMARK}'
+        -- After a restore everything gets a new version.
+        OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
+    ON CONFLICT (name) DO UPDATE
+    -- The watermark must not fall behind the clock, which one request may move twice.
+    SET n = max(n, ?1) + iif(name = '{_WATERMARK}', 2, 1)
+""")
+# Inside of rqlite's transaction: what came before stays, even if the rest of the request fails.
+KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")
+_NEWER = one_line(f"""
+    SELECT name FROM temp.json_each(?1) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value
+    -- A restore has put the clock back, and no write has noted that yet.
+    UNION SELECT column1 FROM (VALUES ('{EVERYTHING}'), ('{SCHEMA}'))
+    WHERE coalesce(({TIME}), 0) < (SELECT max(value) FROM temp.json_each(?1))
+""")
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
 
@@ -96,6 +121,10 @@ class Clock:
 
     def __init__(self) -> None:
         self.latest = 0
+        # A time to which this process has raised the watermark.
+        self.watermark = 0
+        # Some name is tracked, so triggers may move the clock.
+        self.has_tracking = False
         with_lock(self)
 
     def read(self, result: Result) -> int:
@@ -139,6 +168,30 @@ def check_and_note(
     return [_NOTE_INSERTED, now, write_set, _json_object(seen), Partition.by_key(inserted).prefix]
 
 
+def assert_schema(expected: Fingerprint) -> Item:
+    """Return the statement that fails if definitions have changed. It writes nothing, but takes the lock."""
+    fail = f"json_extract('{{}}', '{_ERROR_TAG}definitions')"
+    return [
+        f"DELETE FROM {VERSIONS} WHERE name = iif({expected.differs}, {fail}, NULL)",
+        *expected.values,
+    ]
+
+
+def is_old_schema(error: str | None) -> bool:
+    """Return whether an `assert_schema` has failed."""
+    return error is not None and f"{_ERROR_TAG}definitions" in error
+
+
+def raise_watermark(clock: Clock) -> Item:
+    """Return the statement that notes a change of everything if the database was restored.
+
+    It belongs in each request that moves the clock, in a transaction that no node can refuse. Else a node that has
+    refused a write would look like one that was restored, and drop the next commit.
+    """
+    seen = clock.latest - (_MOST_TRACKED_ROWS if clock.has_tracking else 0)
+    return [_RAISE_WATERMARK, clock.next(), max(seen, clock.watermark)]
+
+
 def begin(now: int) -> Item:
     """Return the first note of a new version table, to everything; it does nothing if there are others."""
     return item(_BEGIN, [now, _json_array([_CLOCK_NAME, EVERYTHING])])
@@ -175,8 +228,7 @@ def is_latest(now: int) -> Item:
 
 def newer_names(observed: Mapping[Region, int]) -> Item:
     """Return the query for the regions in `observed` that have a newer version."""
-    text = f"SELECT name FROM temp.json_each(?) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value"
-    return [text, _json_object(observed)]
+    return [_NEWER, _json_object(observed)]
 
 
 def changed_since(time: int, ranges: Mapping[str, str]) -> Item:

@@ -258,7 +258,7 @@ class TestOthersWhoWait:
 
     def test_queue_that_somebody_has_dropped(self, made: Session) -> None:
         gone = {"error": "no such table: _pyrqlite_queue"}
-        created = results({}, {}, {})
+        created = results({}, {}, {}, {})
         nodes = Nodes(results(WROTE, gone), created, results(WROTE, NOBODY_WAITS, WROTE))
         nodes.play(commit_open(made))
 

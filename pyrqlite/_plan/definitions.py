@@ -1,0 +1,79 @@
+"""The definitions that a plan rests on, and the SQL that compares them with those in the database.
+
+Other programs change the schema without a note in the version table. SQLite's `schema_version` would tell, but
+nodes count it differently. The texts in `sqlite_schema` are the same on every node and at every replay. SQLite
+has no hash function, so the texts themselves are sent: only those of the tables that are used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.layout import one_line
+from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema, reachable
+from pyrqlite._sql.statement import Statement
+
+# It stands for bytes that are not UTF-8, so such a text is never equal to the stored one.
+_REPLACEMENT = "\ufffd"
+
+
+class Fingerprint(NamedTuple):
+    """A condition in SQL that is true if definitions have changed, and its parameters."""
+
+    differs: str
+    values: tuple[str | int, ...]
+
+
+def used_names(statement: Statement, schema: Schema, written: frozenset[str]) -> frozenset[str]:
+    """Return the tables and views, folded, whose definitions a statement may depend on.
+
+    `written` are the tables that it writes. Its own target counts even if the schema lacks it.
+    """
+
+    def named_in(node: tree.Node) -> set[str]:
+        names = {name.folded for name in node.walk(tree.Name)}
+        return {name for name in names if name in schema.tables or name in schema.views}
+
+    def neighbours(name: str) -> Iterator[str]:
+        if name in schema.views:
+            yield from named_in(schema.views[name].definition)
+        for trigger in schema.triggers_on(name):
+            yield from named_in(trigger.definition)
+
+    node = statement.tree
+    start = named_in(node) | (written & schema.tables.keys())
+    if isinstance(node, tree.Write):
+        start.add(node.target.name.folded)
+    elif isinstance(node, tree.AlterTable):
+        start.add(node.name.folded)
+    found = reachable(start, neighbours)
+    return frozenset(name for name in found if not name.startswith(("sqlite_", INTERNAL_PREFIX)))
+
+
+def fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
+    """Return the fingerprint of these tables and views, with their indexes and triggers."""
+    found: Fingerprint = schema.keep(_fingerprint, schema, names)
+    return found
+
+
+def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
+    tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
+    texts = [text for name in tables for text in schema.texts_of(name)]
+    differs = one_line(f"""
+        (
+            -- Each known definition counts 1. An unknown one outweighs them all.
+            SELECT total(iif(
+                iif(name GLOB '{INTERNAL_PREFIX}*', name, sql) IN ({",".join("?" * len(texts))}), 1, 1e9
+            ))
+            FROM main.sqlite_schema
+            WHERE tbl_name COLLATE NOCASE IN ({",".join("?" * len(tables))}) AND sql IS NOT NULL
+        ) != ?
+    """)
+    values: tuple[str | int, ...] = (*texts, *tables, len(texts))
+    if schema.enforces_foreign_keys:
+        # Any table may have become a child of a written one. To send all definitions would cost too much.
+        differs = f"{differs} OR ({SIZE_OF_TABLES}) != ?"
+        values = (*values, schema.size_of_tables)
+    return Fingerprint(differs, values)

@@ -1,0 +1,117 @@
+"""Changes of the schema and restores by programs that know nothing of the driver."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
+from pyrqlite._engine.transaction import commit
+from tests.plain_http import PlainClient
+from tests.servers import RunningServer
+from tests.transactions.clients import Connect, query
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+
+
+@pytest.fixture
+def shell(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[PlainClient]:
+    """The other program. Commits do not repeat their reads first: the request itself has to notice it."""
+    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", math.inf)
+    with PlainClient(server.url) as client:
+        yield client
+
+
+def run(shell: PlainClient, sql: str) -> None:
+    assert "error" not in shell.send("POST", "/db/execute", json.dumps([sql]).encode()).text
+
+
+@pytest.mark.parametrize("table", ["new", "plain"])
+@pytest.mark.parametrize("way", ["returning", "many", "queue", "script", "transaction"])
+def test_a_new_default_is_not_left_to_the_nodes(
+    way: str, table: str, connect: Connect, shell: PlainClient
+) -> None:
+    client = connect(autocommit=True, clock=lambda: 0)
+    client.execute("INSERT INTO plain VALUES (1, 1)")
+    run(shell, f"DROP TABLE plain; CREATE TABLE {table.upper()} (x, y DEFAULT CURRENT_DATE)")
+    insert = f"INSERT INTO {table} (x) VALUES (1)"
+    if way == "returning":
+        client.execute(f"{insert} RETURNING x")
+    elif way == "many":
+        client.executemany(insert, [()])
+    elif way == "queue":
+        client.execute(insert, queue=True, wait=True)
+    elif way == "script":
+        client.executescript(insert)
+    else:
+        run_transaction(client, lambda connection: connection.execute(insert))
+    assert query(client, f"SELECT * FROM {table}") == [(1, "1970-01-01")]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "CREATE TRIGGER skip BEFORE INSERT ON T BEGIN SELECT RAISE(IGNORE); END",
+        "CREATE UNIQUE INDEX by_a ON t (a)",
+        "ALTER TABLE t RENAME b TO c",
+    ],
+)
+def test_a_commit_holds_only_for_its_schema(
+    change: str, one: Connection, shell: PlainClient
+) -> None:
+    one.execute("INSERT INTO t (a) VALUES (1)")
+    run(shell, change)
+    with pytest.raises(SerializationError, match="schema"):
+        one.commit()
+
+
+def test_a_dropped_default_is_not_the_programs_mistake(one: Connection, shell: PlainClient) -> None:
+    run(shell, "CREATE TABLE new (x CHECK (x), y DEFAULT CURRENT_DATE)")
+    insert = "INSERT INTO new (x) VALUES (1)"
+    run_transaction(one, lambda connection: connection.execute(insert))
+    run(shell, "ALTER TABLE new DROP y")
+    run_transaction(one, lambda connection: connection.execute(insert))
+    assert query(one, "SELECT * FROM new") == [(1,), (1,)]
+
+
+def test_other_tables_and_statistics_are_no_conflict(one: Connection, shell: PlainClient) -> None:
+    one.execute("INSERT INTO t (a) VALUES (1)")
+    transaction = one.session.transaction
+    assert transaction is not None
+    run(shell, "CREATE TABLE new (x); ANALYZE")
+    one.commit()
+    assert transaction.conflicts == 0
+
+
+@pytest.mark.parametrize("then", ["commit", "other write", "read"])
+def test_a_restore_ends_a_transaction(
+    then: str, one: Connection, other: Connection, shell: PlainClient, tmp_path: Path
+) -> None:
+    other.execute("INSERT INTO t VALUES (1, 100, '')")
+    other.admin.backup(tmp_path / "backup")
+    other.execute("UPDATE t SET a = 50")
+    assert query(one, "SELECT a FROM t WHERE id = 1") == [(50,)]
+    if then != "read":
+        one.execute("UPDATE t SET a = 51 WHERE id = 1")
+    assert "error" not in shell.send("POST", "/db/load", (tmp_path / "backup").read_bytes()).text
+    if then == "other write":
+        other.execute("INSERT INTO plain VALUES (1, 1)")
+    elif then == "read":
+        query(one, "SELECT * FROM plain")
+    with pytest.raises(SerializationError):
+        one.commit()
+    assert query(other, "SELECT a FROM t") == [(100,)]
+
+
+def test_a_failed_load_keeps_the_drivers_tables(other: Connection, tmp_path: Path) -> None:
+    other.admin.track("t")
+    other.admin.backup(tmp_path / "dump.sql", fmt="sql")
+    before = query(other, "SELECT * FROM _pyrqlite_versions")
+    with pytest.raises(ProgrammingError, match="nothing was applied"):
+        other.admin.load(tmp_path / "dump.sql")
+    assert query(other, "SELECT * FROM _pyrqlite_versions") == before
