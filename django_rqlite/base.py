@@ -238,9 +238,9 @@ class DatabaseWrapper(SQLiteWrapper):
             # The application has sent a BEGIN. Turning autocommit off would commit that transaction.
             if self.connection.in_transaction:
                 raise OperationalError("cannot start a transaction within a transaction")
-            if self.transaction_mode in ("IMMEDIATE", "EXCLUSIVE"):
-                with self.wrap_database_errors:
-                    self.connection.execute("BEGIN IMMEDIATE")
+            # Only an explicit transaction validates each result before it shows it.
+            with self.wrap_database_errors:
+                self.connection.execute(f"BEGIN {self.transaction_mode or 'DEFERRED'}")
             self._set_autocommit(False)
 
     # Foreign keys. Django declares them as deferred, so the server checks them at the commit.

@@ -59,6 +59,12 @@ class TestAtomic:
             assert in_a_thread(names) == []
         assert in_a_thread(names) == ["ann"]
 
+    def test_shows_one_state(self) -> None:
+        with pytest.raises(SerializationError), transaction.atomic():
+            assert names() == []
+            in_a_thread(lambda: Customer.objects.create(name="ann"))
+            pytest.fail(f"it has seen {names()}")
+
     def test_rolls_back(self) -> None:
         with pytest.raises(ZeroDivisionError), transaction.atomic():
             Customer.objects.create(name="ann")

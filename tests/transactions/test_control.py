@@ -202,7 +202,8 @@ class TestSavepoints:
         other.execute("INSERT INTO k VALUES ('a', 1)")
         insert(other, 1)
         one.execute("SAVEPOINT s")
-        assert one.execute("UPDATE t SET a = 1").rowcount == 1
+        with pytest.raises(SerializationError, match="FROM k"):
+            one.execute("UPDATE t SET a = 1")
         one.execute("ROLLBACK TO s")
         with pytest.raises(SerializationError, match="FROM k"):
             one.commit()

@@ -39,8 +39,7 @@ def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
 
     query(one, "SELECT id, stock FROM item")
     other.execute("UPDATE item SET stock = 5 WHERE id = 1")
-    with one.transaction():
-        one.execute("UPDATE item SET stock = 1 WHERE id = 1")
+    one.execute("UPDATE item SET stock = 1 WHERE id = 1")
     with pytest.raises(SerializationError):
         one.commit()
 
@@ -56,10 +55,8 @@ def test_endless_reads_are_bounded_and_still_validated(
         assert max(len(history.steps), len(history.observations), len(history.own.keys)) <= 5
         assert one.in_transaction
     other.execute("UPDATE item SET stock = 5 WHERE id = 0")
-    with one.transaction():
+    with pytest.raises(SerializationError), one.transaction():
         one.execute("UPDATE item SET stock = 1 WHERE id = 19")
-    with pytest.raises(SerializationError):
-        one.commit()
 
 
 def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Connection) -> None:

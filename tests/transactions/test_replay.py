@@ -207,3 +207,22 @@ def test_a_rowid_that_was_asked_for_is_replayed(one: Connection, other: Connecti
     )
     one.commit()
     assert query(other, "SELECT * FROM plain") == [(1, 2)]
+
+
+def test_a_block_after_a_read_shows_one_state(one: Connection, other: Connection) -> None:
+    query(one, BALANCE, 9)
+    with suppress(SerializationError), one.transaction():
+        query(one, BALANCE, 1)
+        other.execute(TRANSFER)
+        pytest.fail(f"it has seen {query(one, BALANCE, 2)}")
+
+
+def test_a_migration_is_replayed_once(one: Connection) -> None:
+    for number in range(10):
+        one.execute(f"CREATE TABLE new{number} (id INTEGER PRIMARY KEY, n)")
+        one.execute(f"INSERT INTO new{number} VALUES (0, 0)")
+        one.execute(f"INSERT INTO new{number} SELECT id, n FROM account")
+        query(one, f"PRAGMA table_info(new{number})")
+    sent = counting(one)
+    one.commit()
+    assert sent.paths == ["/db/request", "/db/execute"]

@@ -238,9 +238,11 @@ class Transaction:
     def shows_one_state(self) -> bool:
         """Return whether each result is validated against the earlier ones before the program sees it.
 
-        A transaction that began by itself may only read and never commit. It must not fail for that.
+        A transaction that began by itself may only read and never commit. It must not fail for that, unless it
+        is inside a block, which is a savepoint there.
         """
-        return self.is_explicit and self.history.isolation is Isolation.SERIALIZABLE
+        is_asked_for = self.is_explicit or bool(self.history.savepoints)
+        return is_asked_for and self.history.isolation is Isolation.SERIALIZABLE
 
     def probes(self) -> list[Item]:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
