@@ -1,0 +1,166 @@
+"""Keys follow time, and cost few entries in the Raft log."""
+
+from __future__ import annotations
+
+import random
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+import pyrqlite.sqlite3
+from pyrqlite import Connection, NotSupportedError
+from tests.servers import RunningServer
+from tests.transactions.clients import Connect, counting, query
+
+ADD = "INSERT INTO outbox (n) VALUES (?)"
+
+
+@pytest.fixture(params=["", "AUTOINCREMENT"])
+def outbox(request: pytest.FixtureRequest, other: Connection) -> str:
+    sql = f"CREATE TABLE outbox (id INTEGER PRIMARY KEY {request.param}, n UNIQUE)"
+    other.execute(sql)
+    return sql
+
+
+@pytest.fixture
+def stranger(connect: Connect) -> Connection:
+    """A client that shares no keys with the others, like one of another process."""
+    return connect(connect_timeout=101)
+
+
+def add(connection: Connection, n: int) -> int | None:
+    key = connection.execute(ADD, (n,)).lastrowid
+    connection.commit()
+    return key
+
+
+def test_later_rows_have_larger_keys(
+    outbox: str, one: Connection, stranger: Connection, other: Connection
+) -> None:
+    writers = random.Random(1).choices([one, stranger, other], [4, 2, 1], k=40)
+    for n, writer in enumerate(writers):
+        add(writer, n)
+    assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(40)]
+
+
+def test_keys_follow_deleted_and_explicit_ones(
+    outbox: str, one: Connection, stranger: Connection, other: Connection
+) -> None:
+    assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]
+    other.execute("INSERT INTO outbox (id) VALUES (5)")
+    assert add(one, 4) == 6
+    assert add(stranger, 5) == 8
+    other.execute("DELETE FROM outbox")
+    assert add(one, 6) == 9
+
+
+def test_a_single_client_seldom_reserves(outbox: str, one: Connection) -> None:
+    add(one, 1)
+    transport = counting(one)
+    assert [add(one, n) for n in range(2, 32)] == [*range(2, 32)]
+    assert sum(path in ("/db/execute", "/db/request") for path in transport.paths) == 30 + 4
+
+
+@pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE"])
+def test_queued_rows_cannot_fail_on_a_key(
+    verb: str, outbox: str, one: Connection, other: Connection
+) -> None:
+    for n in range(4):
+        add(one, n)
+    other.execute("INSERT INTO outbox (n) SELECT 4")
+    other.execute(f"{verb} INTO outbox (n) VALUES (5), (6)", queue=True, wait=True)
+    assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
+
+
+def test_scripts_and_pipelines_keep_off_reserved_keys(
+    outbox: str, one: Connection, stranger: Connection, other: Connection
+) -> None:
+    one.execute(ADD, (0,))
+    other.executescript("DELETE FROM plain")
+    other.executescript("INSERT INTO outbox (n) VALUES (1), (2)")
+    one.execute(ADD, (3,))
+    with stranger.pipeline():
+        stranger.execute(ADD, (4,))
+        stranger.executemany(ADD, [(5,), (6,)])
+    stranger.commit()
+    one.commit()
+    assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
+
+
+def test_a_script_learns_of_the_first_reservation(one: Connection, stranger: Connection) -> None:
+    stranger.execute("DELETE FROM t")
+    stranger.commit()
+    one.execute("INSERT INTO t (a) VALUES (1)")
+    stranger.executescript("INSERT INTO t (a) VALUES (2)")
+    one.commit()
+    assert query(one, "SELECT id, a FROM t") == [(1, 1), (2, 2)]
+
+
+def test_triggers_and_upserts_leave_a_table_its_keys(
+    outbox: str, one: Connection, stranger: Connection, other: Connection
+) -> None:
+    other.executescript("""
+        CREATE TRIGGER audit AFTER INSERT ON outbox BEGIN INSERT INTO t (a) VALUES (new.id); END;
+        CREATE TRIGGER publish AFTER INSERT ON u BEGIN INSERT INTO outbox (n) VALUES (new.name); END;
+    """)
+    for n, writer in enumerate([one, stranger] * 2):
+        writer.execute(f"{ADD} ON CONFLICT (n) DO UPDATE SET n = -n", (n,))
+    stranger.commit()
+    one.commit()
+    assert query(other, "SELECT count(*) FROM outbox JOIN t ON a = outbox.id") == [(4,)]
+
+
+def test_ddl_after_the_first_reservation(one: Connection) -> None:
+    one.execute("INSERT INTO t (a) VALUES (1)")
+    one.execute("ALTER TABLE t ADD c")
+    one.execute("UPDATE t SET c = a")
+    one.commit()
+    assert query(one, "SELECT id, c FROM t") == [(1, 1)]
+
+
+@pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
+def test_the_sequence_is_never_taken_for_another_key(outbox: str, one: Connection) -> None:
+    add(one, 0)
+    one.execute(ADD, (1,))
+    with pytest.raises(NotSupportedError, match="lastrowid"):
+        query(one, "SELECT seq FROM sqlite_sequence")
+    one.commit()
+    [(last,)] = query(one, "SELECT seq FROM sqlite_sequence")
+    assert add(one, 2) == last + 1
+
+
+def test_keys_under_the_database_lock_are_those_of_sqlite(
+    outbox: str, server: RunningServer
+) -> None:
+    statements = [
+        *["INSERT INTO outbox (n) VALUES (NULL)"] * 6,
+        "INSERT INTO outbox (n) VALUES (NULL), (NULL)",
+        "INSERT INTO outbox (n) SELECT NULL",
+        "INSERT OR IGNORE INTO outbox (n) VALUES (1)",
+        "REPLACE INTO outbox (n) VALUES (1)",
+        "INSERT INTO outbox (id) VALUES ({last} + 3)",
+        "UPDATE outbox SET id = id + 2 WHERE id = {last}",
+        "DELETE FROM outbox WHERE id = {last}",
+        "DELETE FROM outbox",
+        "COMMIT; BEGIN; SAVEPOINT s",
+        "ROLLBACK; BEGIN; SAVEPOINT s",
+        "ROLLBACK TO s",
+    ]
+    program = "; ".join(
+        ["BEGIN; SAVEPOINT s", *random.Random(1).choices(statements, k=120), "COMMIT"]
+    )
+    everything = "SELECT * FROM outbox ORDER BY id"
+    with (
+        closing(sqlite3.connect(":memory:")) as model,
+        closing(pyrqlite.sqlite3.connect(server.url)) as driver,
+    ):
+        model.execute(outbox)
+        for template in program.split("; "):
+            [(last,)] = model.execute("SELECT coalesce(max(id), 0) FROM outbox")
+            sql = template.format(last=last)
+            model.execute(sql)
+            driver.execute(sql)
+            assert driver.execute(everything).fetchall() == model.execute(everything).fetchall(), (
+                sql
+            )
