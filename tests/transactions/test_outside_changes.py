@@ -11,9 +11,11 @@ import pytest
 
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
 from pyrqlite._engine.transaction import commit
+from pyrqlite._plan.definitions import fingerprint
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
+from tests.unit.local_node import LocalNode
 from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
@@ -115,3 +117,17 @@ def test_a_failed_load_keeps_the_drivers_tables(other: Connection, tmp_path: Pat
     with pytest.raises(ProgrammingError, match="nothing was applied"):
         other.admin.load(tmp_path / "dump.sql")
     assert query(other, "SELECT * FROM _pyrqlite_versions") == before
+
+
+@pytest.mark.parametrize(
+    ("change", "differs"),
+    [
+        ("CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE)", True),
+        ("ANALYZE; VACUUM; CREATE TABLE _pyrqlite_queue (ticket)", False),
+    ],
+)
+def test_fingerprint_with_foreign_keys(change: str, differs: bool) -> None:
+    node = LocalNode("PRAGMA foreign_keys = ON", "CREATE TABLE parent (id TEXT PRIMARY KEY)")
+    expected = fingerprint(node.schema(), frozenset({"parent"}))
+    node.database.execute(change)
+    assert node.database.execute(f"SELECT {expected.differs}", expected.values).get == differs
