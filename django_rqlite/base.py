@@ -207,14 +207,8 @@ class DatabaseWrapper(SQLiteWrapper):
 
     @async_unsafe
     def close(self) -> None:
-        """Close the connection. Writes that were not committed are lost."""
+        """Close the connection. Writes that were not committed are lost, with a warning."""
         BaseDatabaseWrapper.close(self)
-
-    def _close(self) -> None:
-        if self.connection is not None:
-            with self.wrap_database_errors:
-                self.connection.rollback()
-                self.connection.close()
 
     def is_usable(self) -> bool:
         """Return whether the cluster answers."""

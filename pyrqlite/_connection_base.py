@@ -192,10 +192,9 @@ class BaseConnection(Generic[R]):
             return None
         end_watches(session)
         self._saved_mode = session.mode
-        if session.transaction is not None:
-            if not session.has_ended_transaction:
-                self._warn_of_loss(session.transaction)
-            session.transaction.discard()
+        if (transaction := session.transaction) is not None:
+            transaction.discard()
+            self._warn_of_loss(transaction)
         return session
 
     def _warn_of_loss(self, transaction: Transaction) -> None:
@@ -203,7 +202,7 @@ class BaseConnection(Generic[R]):
         if count and transaction.error is None:
             warn(
                 f"a connection was closed, and {count} writes that were not committed are lost: "
-                "call commit(), or connect with autocommit=True",
+                "call commit() or rollback(), or connect with autocommit=True",
                 UncommittedWarning,
             )
 

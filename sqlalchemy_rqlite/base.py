@@ -283,6 +283,15 @@ class RqliteDialect(Reflection):
         """Return whether the connection is in autocommit mode."""
         return self.get_isolation_level(dbapi_conn) == "AUTOCOMMIT"
 
+    def do_commit(self, dbapi_connection: PoolProxiedConnection) -> None:
+        """Commit, or roll back after an error: SQLAlchemy then returns the connection to its pool as it is."""
+        try:
+            dbapi_connection.commit()
+        except pyrqlite.Error:
+            if not dbapi_connection.closed:
+                dbapi_connection.rollback()
+            raise
+
     def do_close(self, dbapi_connection: DBAPIConnection) -> None:
         """Close the connection, without a warning about writes that were not committed, as in other dialects."""
         if not dbapi_connection.closed:

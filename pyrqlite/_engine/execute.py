@@ -21,6 +21,7 @@ from pyrqlite._engine.transaction.locks import in_turn, release_locks
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.rowids import find_rowid
 from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.violations import resolve_violation
 from pyrqlite._engine.write import change_database, write
 from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
@@ -125,7 +126,7 @@ def _dispatch(
     if session.options.exactly_once and statement.has_returning and not options.queue:
         return (yield from _write_in_transaction(session, statement, rows, options))
     if kind is StatementKind.WRITE:
-        flow = write(session, statement, rows, options)
+        flow = resolve_violation(session, None, statement, write(session, statement, rows, options))
         return (yield from (flow if options.queue else in_turn(session, flow)))
     prepared = prepare(session, plan(statement, None), rows, options)
     if kind is StatementKind.READ and not options.queue:

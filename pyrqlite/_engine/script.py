@@ -26,6 +26,7 @@ from pyrqlite._engine.settings import (
 )
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
+from pyrqlite._engine.violations import classify_script_error
 from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.definitions import used_names
@@ -101,6 +102,7 @@ def _apply(
             without_actions.add(len(kept))
         kept.append((yield from apply_settings(session, statement)))
     flow = write_script(session, kept, replace(options, queue=False, wait=False), without_actions)
+    flow = classify_script_error(session, kept, flow)
     only_reads = all(statement.kind is StatementKind.READ for statement in kept)
     return (yield from (flow if only_reads else in_turn(session, flow)))
 

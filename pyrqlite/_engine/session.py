@@ -125,8 +125,6 @@ class Session:
     has_conflicted: bool = False
     # What other clients compete for. The next transaction locks it first.
     contended_names: frozenset[str] = frozenset()
-    # The program has called commit() or rollback(), so it knows that writes need a commit.
-    has_ended_transaction: bool = False
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: list[PendingWrite] = field(default_factory=list)
 

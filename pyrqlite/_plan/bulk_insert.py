@@ -18,7 +18,9 @@ from typing import Any
 from pyrqlite._plan.row_keys import UnkeyedInsert, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import int_too_large
+from pyrqlite._sql.schema import Schema, reachable, written_table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import DataError
@@ -46,6 +48,18 @@ def is_packable(statement: Statement) -> bool:
                 and all(map(_is_self_contained, row.walk(tree.Node)))
             )
     return False
+
+
+def may_add_own_parents(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether a later row may add the parent of an earlier one, which would pass if they were packed."""
+    table = written_table(statement, schema)
+    if table is None or schema is None or not schema.enforces_foreign_keys:
+        return False
+    written = reachable(
+        [fold(table.name)],
+        lambda name: (each for trigger in schema.triggers_on(name) for each in trigger.writes),
+    )
+    return any(key.parent in written and not key.is_deferred for key in table.foreign_keys)
 
 
 def _is_self_contained(node: tree.Node) -> bool:

@@ -11,7 +11,7 @@ from functools import cached_property, lru_cache, partial
 from typing import Self
 
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
-from pyrqlite._plan.bulk_insert import is_packable
+from pyrqlite._plan.bulk_insert import is_packable, may_add_own_parents
 from pyrqlite._plan.columns import (
     HEX,
     ResultColumns,
@@ -175,7 +175,7 @@ class WritePlan(Plan):
     @cached_property
     def is_packable(self) -> bool:
         """Whether many rows of values can travel as one JSON text."""
-        return is_packable(self.statement)
+        return is_packable(self.statement) and not may_add_own_parents(self.statement, self.schema)
 
     @cached_property
     def makes_rowid(self) -> bool:

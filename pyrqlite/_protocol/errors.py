@@ -43,6 +43,12 @@ _RULES = (
         "SQLITE_CONSTRAINT_DATATYPE",
         3091,
     ),
+    _Rule(
+        r"^constraint failed$|^rtree constraint failed: ",
+        errors.IntegrityError,
+        "SQLITE_CONSTRAINT",
+        19,
+    ),
     _Rule(r"datatype mismatch", errors.IntegrityError, "SQLITE_MISMATCH", 20),
     _Rule(r"string or blob too big", errors.DataError, "SQLITE_TOOBIG", 18),
     _Rule(
@@ -116,6 +122,28 @@ def statement_error(text: str) -> errors.DatabaseError:
             return error
     error = errors.OperationalError(text)
     error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_ERROR", 1
+    return error
+
+
+# How SQLite's usual messages begin. Unlike the rules, this must not match what a trigger may say.
+_BUILT_IN = re.compile(
+    r"([A-Z ]+ |rtree )?constraint failed|cannot store \w+ value|datatype mismatch|string or blob too big|"
+    r'near "|incomplete input|unrecognized token|no such (table|column|function|collation sequence|module): |'
+    r"(table|index|view|trigger) \S+ (has|already exists)|\d+ values for|ambiguous column name|misuse of|"
+    r"wrong number of arguments|malformed JSON|bad JSON path|JSON (path error|cannot hold)|integer overflow|"
+    r"foreign key mismatch|fts5: |(query|execute) timeout|interrupted$|database (is locked|or disk|disk)|disk I/O"
+)
+
+
+def is_built_in_message(text: str) -> bool:
+    """Return whether this is a well-known message of SQLite itself."""
+    return _BUILT_IN.match(text) is not None
+
+
+def trigger_error(text: str) -> errors.IntegrityError:
+    """Return the error of a RAISE with this message."""
+    error = errors.IntegrityError(text)
+    error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_CONSTRAINT_TRIGGER", 1811
     return error
 
 

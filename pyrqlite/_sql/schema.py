@@ -160,6 +160,11 @@ class Trigger:
         """Return whether an INSERT, UPDATE or DELETE may fire it."""
         return isinstance(self.definition, tree.Unknown) or self.definition.event == event
 
+    @property
+    def fires_after(self) -> bool:
+        """Whether it may run after its row was written."""
+        return isinstance(self.definition, tree.Unknown) or self.definition.timing == "AFTER"
+
     @cached_property
     def writes(self) -> frozenset[str]:
         """The tables and views, folded, that its body may write."""

@@ -180,6 +180,7 @@ class AsyncConnection(BaseConnection[R]):
         then, and it has to run again. Raises OutcomeUnknownError if the answer was lost.
 
         The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
+        After any error, statements and commits fail until `rollback` is called.
         """
         await self.run(commit_open(self.session))
 
@@ -272,8 +273,8 @@ class AsyncConnection(BaseConnection[R]):
     async def close(self) -> None:
         """Close the connection. A second call does nothing.
 
-        It rolls back an open transaction. If that loses writes, and the connection has never committed or rolled
-        back, it warns with UncommittedWarning. Later statements raise ProgrammingError.
+        It rolls back an open transaction. If that loses writes, it warns with UncommittedWarning.
+        Later statements raise ProgrammingError.
         """
         if not self.closed:
             self._check_loop()

@@ -37,6 +37,7 @@ def commits(connection: Connection) -> bool:
     try:
         connection.commit()
     except SerializationError:
+        connection.rollback()
         return False
     return True
 

@@ -225,13 +225,14 @@ class TestModes:
         with pytest.warns(UncommittedWarning, match="1 writes"):
             unaware.close()
 
-    def test_lost_writes_of_one_who_has_committed_are_not(self, connect: Connect) -> None:
+    def test_lost_writes_of_one_who_has_committed_too(self, connect: Connect) -> None:
         aware = connect()
         aware.commit()
         aware.execute("INSERT INTO t(id) VALUES (1)")
         aware.commit()
         aware.execute("INSERT INTO t(id) VALUES (2)")
-        aware.close()
+        with pytest.warns(UncommittedWarning, match="1 writes"):
+            aware.close()
 
     def test_queued_writes_and_vacuum_are_refused(self, one: Connection) -> None:
         with pytest.raises(NotSupportedError):
@@ -283,6 +284,7 @@ class TestFailingCommit:
         other.execute("INSERT INTO t VALUES (1, 1, 'x')")
         with pytest.raises(SerializationError, match="SELECT a FROM t WHERE id = 1") as caught:
             one.commit()
+        one.rollback()
         assert caught.value.statement == "SELECT a FROM t WHERE id = 1"
         assert not one.in_transaction
         one.commit()
@@ -296,6 +298,7 @@ class TestFailingCommit:
         other.execute("INSERT INTO u(name) VALUES ('a')")
         with pytest.raises(SerializationError, match="INSERT INTO u"):
             one.commit()
+        one.rollback()
         with pytest.raises(IntegrityError):
             one.execute(insert)
 
@@ -316,6 +319,7 @@ class TestFailingCommit:
             query(one, "SELECT * FROM t")
         with pytest.raises(SerializationError):
             one.commit()
+        one.rollback()
         assert one.execute("UPDATE t SET a = 1").rowcount == 1
         one.commit()
 
@@ -344,6 +348,7 @@ class TestFailingCommit:
         if end == "commit":
             with pytest.raises(SerializationError):
                 one.commit()
+            one.rollback()
         else:
             one.rollback()
         carried = counting(one)
@@ -452,6 +457,7 @@ class TestPipeline:
             one.execute("INSERT INTO t(id) VALUES (1)")
         with pytest.raises(IntegrityError, match="in a pipeline: INSERT INTO u"):
             one.commit()
+        one.rollback()
         assert not one.in_transaction
         assert (ids(other), query(other, "SELECT * FROM u")) == ([], [])
 
@@ -498,6 +504,7 @@ class TestPipeline:
             one.execute("INSERT INTO t(id) VALUES (1)")
             with pytest.raises(NotSupportedError):
                 one.commit()
+            one.rollback()
         one.commit()
         assert ids(other) == [1]
 
@@ -543,6 +550,7 @@ class TestForeignKeys:
             one.execute("DELETE FROM p")
             with pytest.raises(IntegrityError, match="FOREIGN KEY"):
                 one.commit()
+            one.rollback()
             one.executescript("PRAGMA defer_foreign_keys = 1; DELETE FROM p; DELETE FROM c")
             assert query(one, "SELECT count(*) FROM p") == [(0,)]
 
@@ -555,6 +563,7 @@ class TestForeignKeys:
             assert query(one, "SELECT * FROM c") == [(1,)]
             with pytest.raises(IntegrityError, match="FOREIGN KEY"):
                 one.commit()
+            one.rollback()
             assert query(one, "SELECT * FROM c") == []
             one.execute("INSERT INTO c VALUES (1)")
             one.execute("INSERT INTO p VALUES (1)")

@@ -116,6 +116,7 @@ def test_key_that_another_client_gives_itself_is_a_conflict_once(
     other.execute("INSERT INTO t(id) VALUES (?)", (key,))
     with pytest.raises(SerializationError) as caught:
         one.commit()
+    one.rollback()
     assert "UNIQUE" not in str(caught.value)  # it is no duplicate that the application has made
     one.execute(f"{verb} INTO t(a) VALUES (1)")
     one.commit()

@@ -301,6 +301,7 @@ class TestObservation:
             filled.execute(sql)
         with pytest.raises(SerializationError, match="run the transaction again") as caught:
             one.commit()
+        one.rollback()
         assert str(caught.value.statement) in str(caught.value)
         assert query(filled, "SELECT * FROM plain") == []
         assert not one.in_transaction

@@ -74,6 +74,7 @@ def test_write_to_a_table_that_another_process_has_made_anew(
     one.execute("INSERT INTO made(a) VALUES (2) RETURNING *")
     with pytest.raises(SerializationError, match="schema"):
         one.commit()
+    one.rollback()
     one.execute("INSERT INTO made(a) VALUES (2)")
     one.commit()
     assert query(other, "SELECT a FROM made") == [(2,)]
@@ -234,6 +235,7 @@ class TestOthersDefinitions:
         other.execute("DROP TABLE t")
         with pytest.raises(SerializationError):
             one.commit()
+        one.rollback()
         one.execute("INSERT INTO plain VALUES (2, 2)")
         other.execute("DROP TABLE plain")
         with pytest.raises(SerializationError):
@@ -287,7 +289,7 @@ class TestTriggers:
         with pytest.raises(SerializationError):
             one.commit()
 
-    def test_raise_rollback_undoes_the_statement(self, one: Connection, other: Connection) -> None:
+    def test_raise_rollback_applies_nothing(self, one: Connection, other: Connection) -> None:
         other.execute(
             "CREATE TRIGGER no BEFORE INSERT ON u BEGIN SELECT RAISE(ROLLBACK, 'not here'); END"
         )
@@ -316,6 +318,7 @@ def test_a_trigger_that_comes_meanwhile_is_a_conflict(one: Connection, other: Co
     )
     with pytest.raises(SerializationError, match="schema"):
         one.commit()
+    one.rollback()
     one.execute("INSERT INTO t(id) VALUES (2)")
     one.commit()
     assert query(other, "SELECT * FROM plain") == [(1, 1)]

@@ -49,6 +49,7 @@ def test_are_seen_in_tracked_tables(
     outsider(change)
     with pytest.raises(SerializationError):
         one.commit()
+    one.rollback()
     query(one, read)
     one.execute("INSERT INTO plain VALUES (1, 1)")
     one.commit()

@@ -11,8 +11,9 @@ from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.io import Flow, Interrupted
 from pyrqlite.errors import (
+    Error,
     InvalidStatementError,
     OperationalError,
     ProgrammingError,
@@ -67,14 +68,13 @@ def rollback(session: Session) -> None:
     """Roll back the open transaction, if there is one."""
     if session.transaction is not None:
         session.transaction.rollback()
-    session.has_ended_transaction = True
 
 
 def open_block(session: Session) -> str | None:
     """Begin a transaction and return None; or, if one is open, set a savepoint and return its name."""
     transaction = session.transaction
     if transaction is None or not transaction.is_open:
-        Transaction.begin(session)
+        Transaction.begin(session, is_block=True)
         return None
     name = f"_pyrqlite_{len(transaction.history.savepoints)}"
     _savepoint(session, name)
@@ -84,7 +84,11 @@ def open_block(session: Session) -> str | None:
 def close_block(session: Session, name: str | None) -> Flow[None]:
     """End a block: commit its transaction, or release its savepoint."""
     if name is None:
-        yield from commit_open(session)
+        try:
+            yield from commit_open(session)
+        except (Error, Interrupted, KeyboardInterrupt):
+            rollback(session)  # nobody can repeat the end of a block
+            raise
     else:
         yield from _owner_of(session, name).release(name)
 
@@ -124,6 +128,7 @@ def _savepoint(session: Session, name: str) -> None:
     transaction = session.transaction or Transaction.begin(
         session, ends_with_release=not session.mode.is_always_open
     )
+    transaction.check_usable()
     transaction.savepoint(name)
 
 

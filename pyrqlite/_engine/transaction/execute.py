@@ -14,6 +14,7 @@ from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
 from pyrqlite._engine.transaction.transaction import Status, Transaction
 from pyrqlite._engine.transaction.write import write_in
+from pyrqlite._engine.violations import resolve_violation
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import ignores_schema
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
@@ -83,7 +84,8 @@ def _execute(
     earlier_writes = len(transaction.history.writes)
     write = WritePlan.of(statement, schema)
     try:
-        outcome = yield from write_in(session, transaction, write, rows, options)
+        flow = write_in(session, transaction, write, rows, options)
+        outcome = yield from resolve_violation(session, transaction, statement, flow)
     except ProgrammingError as error:
         yield from _check_columns(session, transaction, write, error)
         raise

@@ -15,7 +15,8 @@ from pyrqlite._engine.transaction.prediction import Effect
 from pyrqlite._plan.access import Access, FindAccess
 from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
 from pyrqlite._plan.regions import EVERYTHING, Region
-from pyrqlite._protocol.errors import statement_error
+from pyrqlite._plan.resolutions import raised_resolutions, trigger_definitions
+from pyrqlite._protocol.errors import statement_error, trigger_error
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
@@ -218,12 +219,14 @@ class Write:
         elif len(results) == 1 and self.rowcount not in (-1, results[0].rows_affected):
             raise _conflict(self.statement, self.access.read_set)
 
-    def failure(self, text: str) -> Exception:
+    def failure(self, text: str, schemas: Set[Schema] = frozenset()) -> Exception:
         """Return the error to raise if the write fails with this text, after it has succeeded in a dry run."""
         error = statement_error(text)
         if error.sqlite_errorname in NODE_ERRORS:
             return error
         if not self.is_observed:
+            if any(raised_resolutions(text, trigger_definitions(each)) for each in schemas):
+                error = trigger_error(text)
             error.args = (f"{error} (in a pipeline: {self.statement})",)
             return error
         conflict = SerializationError(

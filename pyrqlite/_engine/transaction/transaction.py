@@ -1,7 +1,7 @@
 """A transaction from its beginning to its end. The server knows nothing of it before the commit.
 
     IDLE -> ACTIVE -> COMMITTING -> ENDED
-              |           | (only in the mode of sqlite3)
+              |           |
               +-> FAILED <+
 
 A rollback leads from any status to ENDED.
@@ -10,7 +10,7 @@ A rollback leads from any status to ENDED.
 from __future__ import annotations
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from typing import TypeVar
 
 from pyrqlite._engine.dry_run import DryRun, dry_run
@@ -26,7 +26,7 @@ from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._plan.regions import Region
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.io import Flow, Interrupted
 from pyrqlite.errors import Error, NotSupportedError, OperationalError, SerializationError
 from pyrqlite.events import note_commit
 
@@ -68,6 +68,8 @@ class Transaction:
         self.copy: LocalCopy | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
         self._ends_with_release = False
+        # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
+        self._is_block = False
 
     @property
     def status(self) -> Status:
@@ -84,7 +86,9 @@ class Transaction:
     # Begin
 
     @classmethod
-    def begin(cls, session: Session, *, ends_with_release: bool = False) -> Transaction:
+    def begin(
+        cls, session: Session, *, ends_with_release: bool = False, is_block: bool = False
+    ) -> Transaction:
         """Begin an explicit transaction.
 
         It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
@@ -96,6 +100,7 @@ class Transaction:
             old.discard()
         transaction = session.transaction = cls(session, session.mode.isolation, is_explicit=True)
         transaction._ends_with_release = ends_with_release
+        transaction._is_block = is_block
         return transaction
 
     @classmethod
@@ -112,22 +117,27 @@ class Transaction:
     # Commit
 
     def commit(self) -> Flow[None]:
-        """Apply the writes, and end the transaction, even if that fails.
+        """Apply the writes, and end the transaction. After an error it has failed, and needs a rollback.
 
         Raises SerializationError if it would read something else now; then nothing is applied.
         """
         session = self._session
         if session.is_pipelined:
             raise NotSupportedError("commit after the pipeline block, not inside of it")
-        session.transaction, session.has_ended_transaction = None, True
+        session.transaction = None
         try:
             yield from self._commit()
         except Error as error:
-            if session.mode.like_sqlite3:
-                # A program for `sqlite3` may repeat only the commit, which must not look like a success.
-                session.transaction = self
-                self._status, self.error = Status.FAILED, error
+            self._stay_failed(error)
             raise
+        except (Interrupted, KeyboardInterrupt):
+            self._stay_failed(OperationalError("the commit was interrupted: roll back"))
+            raise
+
+    def _stay_failed(self, error: Error) -> None:
+        """Wait for a rollback. Else a repeated commit would succeed, and store nothing."""
+        self._session.transaction = self
+        self._status, self.error = Status.FAILED, error
 
     def commit_after(self, flow: Flow[T]) -> Flow[T]:
         """Run `flow`, which has all statements of a transaction of the driver, and commit."""
@@ -200,6 +210,15 @@ class Transaction:
         """Refuse all further statements, and let a commit raise `error`."""
         if self._status is not Status.ENDED:
             self._status, self.error = Status.FAILED, error
+
+    def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
+        """Undo what SQLite undoes after a violation with one of these resolutions. If in doubt, abort."""
+        if "FAIL" in resolutions:
+            self.copy = None  # it has kept a part of the statement
+        if "ROLLBACK" in resolutions:
+            yield from self.abort(error)
+            if len(resolutions) == 1 and not self._is_block:
+                self.rollback()
 
     # Savepoints
 

@@ -12,10 +12,8 @@ from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
 from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.control import rollback
 from pyrqlite._engine.transaction.keys import choose_keys
 from pyrqlite._engine.transaction.local_copy import access_in_copy
-from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.transaction import Transaction
@@ -241,13 +239,7 @@ def _run_write(
         # If SQLite makes the key at the commit, it may be another one than in the dry run.
         return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
-    try:
-        outcome = yield from _run(session, transaction, write, read_result, keyed)
-    except IntegrityError:
-        if keyed.plan.resolution == "ROLLBACK":
-            rollback(session)
-            yield from release_locks(session)
-        raise
+    outcome = yield from _run(session, transaction, write, read_result, keyed)
     keys: Sequence[int] = () if outcome.lastrowid is None else (outcome.lastrowid,)
     if keyed.keys is not None:
         keys = keyed.keys

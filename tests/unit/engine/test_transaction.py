@@ -68,7 +68,8 @@ def commit_failure(made: Session, *replies: Answering) -> Error:
     with pytest.raises(Error) as caught:
         run(commit_open(made), nodes.send, nodes.slept.append)
     nodes.expect_all_used()
-    assert made.transaction is None
+    assert made.transaction is not None
+    assert made.transaction.error is caught.value
     return caught.value
 
 

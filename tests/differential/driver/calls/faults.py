@@ -107,12 +107,7 @@ def names_of_errors(module: Any, connection: Any) -> Observed:
     return seen
 
 
-@call(
-    differs(
-        "the server sends texts and no codes: a text of its own tells nothing of RAISE",
-        _0="OperationalError",
-    )
-)
+@call()
 def raised_by_a_trigger(module: Any, connection: Any) -> Observed:
     connection.execute("CREATE TABLE k (a)")
     connection.execute(

@@ -1,0 +1,209 @@
+"""What SQLite undoes if a write violates a constraint, or a trigger raises an error.
+
+    ABORT     the statement
+    FAIL      nothing: what the statement has done so far stays
+    ROLLBACK  the transaction
+
+The server sends only the text of the error, and always undoes the whole request. So the driver looks in the
+schema for what can have this text. See https://www.sqlite.org/lang_conflict.html.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import NamedTuple
+
+from pyrqlite._plan.syntax import resolution
+from pyrqlite._protocol.errors import is_built_in_message
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table, Trigger, reachable, written_table
+from pyrqlite._sql.statement import Statement
+
+_EVENTS = ("INSERT", "UPDATE", "DELETE")
+
+
+class Violation(NamedTuple):
+    """What the error of a write means."""
+
+    is_raised: bool  # by RAISE in a trigger
+    resolutions: frozenset[str]  # more than one if several causes have the same text
+
+
+class _Change(NamedTuple):
+    """A write of the statement itself, of a trigger, or of the action of a foreign key."""
+
+    table: str  # folded
+    event: str
+    resolution: str  # it overrides those of constraints; empty if there is none
+
+
+def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
+    """Return what it means that a write has failed with this text. FAIL is ABORT if it has nothing to keep."""
+    changes = reachable(_own_changes(statement, schema), partial(_caused_by, schema))
+    triggers = [trigger for change in changes for trigger in _fired_by(schema, change)]
+    raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
+    found = raised or {
+        change.resolution or declared or "ABORT"
+        for change in changes
+        if change.event != "DELETE" and change.table in schema.tables
+        for declared in _declared_resolutions(text, schema.tables[change.table])
+    }
+    if "FAIL" in found and _fails_before_any_change(text, statement, schema, changes):
+        found = found - {"FAIL"} | {"ABORT"}
+    # If IGNORE or REPLACE cannot resolve a conflict, SQLite aborts.
+    resolutions = {each if each in ("FAIL", "ROLLBACK") else "ABORT" for each in found}
+    return Violation(bool(raised), frozenset(resolutions or {"ABORT"}))
+
+
+# Triggers
+
+
+def trigger_definitions(schema: Schema | None) -> list[tree.Node]:
+    """Return the trees of all triggers."""
+    groups = () if schema is None else schema.triggers.values()
+    return [trigger.definition for group in groups for trigger in group]
+
+
+def raised_resolutions(text: str, definitions: Iterable[tree.Node]) -> set[str]:
+    """Return the resolution of each RAISE in these trees that can have this message."""
+    computed = "(?!)" if is_built_in_message(text) else ".*"
+    return {
+        each.resolution
+        for definition in definitions
+        for each in definition.walk(tree.Raise)
+        if each.message is not None and re.fullmatch(_pattern(each.message, computed), text, re.S)
+    }
+
+
+def _pattern(message: tree.Expression, computed: str) -> str:
+    """Return a regular expression for the values of a message; `computed` if no part of it is known."""
+    match tree.unwrap(message):
+        case tree.Literal(value=str(text)) | tree.Reference(table=None, name=tree.Name(text=text)):
+            return re.escape(text)
+        case tree.Binary(left, "||", right):
+            is_known = isinstance(left, tree.Literal | tree.Binary)
+            return _pattern(left, computed) + _pattern(right, ".*" if is_known else computed)
+    return computed
+
+
+def _fired_by(schema: Schema, change: _Change) -> list[Trigger]:
+    return [each for each in schema.triggers_on(change.table) if each.fires_on(change.event)]
+
+
+# The writes that a statement leads to
+
+
+def _own_changes(statement: Statement, schema: Schema) -> Iterable[_Change]:
+    if isinstance(statement.tree, tree.Write):
+        return _changes_of(statement.tree, "")
+    named = {name.folded for name in statement.tree.walk(tree.Name)}
+    tables = named & {*schema.tables, *schema.views}
+    return [_Change(table, event, resolution(statement)) for table in tables for event in _EVENTS]
+
+
+def _changes_of(write: tree.Write, outer_resolution: str) -> Iterator[_Change]:
+    table = write.target.name.folded
+    match write:
+        case tree.Insert():
+            yield _Change(table, "INSERT", outer_resolution or write.resolution)
+            if write.upserts:
+                yield _Change(table, "UPDATE", "ABORT")
+        case tree.Update():
+            yield _Change(table, "UPDATE", outer_resolution or write.resolution)
+        case _:
+            yield _Change(table, "DELETE", "")
+
+
+def _caused_by(schema: Schema, change: _Change) -> Iterator[_Change]:
+    for trigger in _fired_by(schema, change):
+        for write in trigger.definition.walk(tree.Node):
+            if isinstance(write, tree.Write):
+                yield from _changes_of(write, change.resolution)
+    table = schema.tables.get(change.table)
+    may_replace = change.resolution == "REPLACE" or (table is not None and table.resolves_conflicts)
+    if schema.enforces_foreign_keys and (change.event != "INSERT" or may_replace):
+        for child, _ in schema.references.get(change.table, ()):
+            yield _Change(child, "UPDATE", "ABORT")
+            yield _Change(child, "DELETE", "")
+
+
+def _fails_before_any_change(
+    text: str, statement: Statement, schema: Schema, changes: Iterable[_Change]
+) -> bool:
+    """Return whether the statement writes one row, and the error comes before that and any other write."""
+    node, table = statement.tree, written_table(statement, schema)
+    if table is None or not isinstance(node, tree.Write):
+        return False
+    own = set(_changes_of(node, ""))
+    for change in changes:
+        for trigger in _fired_by(schema, change):
+            is_first = change in own and not trigger.fires_after
+            if trigger.writes if is_first else raised_resolutions(text, [trigger.definition]):
+                return False
+        other = None if change in own else schema.tables.get(change.table)
+        if other is not None and _declared_resolutions(text, other):
+            return False
+    if isinstance(node, tree.Insert):
+        return node.query is None and len(node.rows) <= 1
+    return _finds_one_row(node, table)
+
+
+def _finds_one_row(write: tree.Write, table: Table) -> bool:
+    if not isinstance(write, tree.Update | tree.Delete):
+        return False
+    fixed = set()
+    for condition in tree.conjuncts(write.where):
+        match condition:
+            case tree.Binary(
+                tree.Reference(_, owner, name), "=", tree.Literal() | tree.Parameter()
+            ):
+                if owner is None or owner.folded == fold(table.name):
+                    fixed.add(table.column(name.text))
+    return any(map(fixed.issuperset, table.keys))
+
+
+# Constraints
+
+
+def _declared_resolutions(text: str, table: Table) -> list[str]:
+    """Return the ON CONFLICT of each constraint of the table that fails with this text; "" if it has none.
+
+    Foreign keys and types are not among them: these always abort.
+    """
+    kind, _, subject = text.partition(" constraint failed: ")
+    if kind == "CHECK":
+        return [""] if table.checks else []
+    if table.kind == "virtual" and (kind == "rtree" or text == "constraint failed"):
+        return [""]
+    if any(subject == f"index '{index.name}'" for index in table.indexes):
+        return [""]
+    if not subject.startswith(f"{table.name}."):
+        return []
+    return [
+        declared
+        for own_kind, columns, declared in _constraints(table)
+        if declared
+        and own_kind == kind
+        and fold(subject) == ", ".join(f"{fold(table.name)}.{each}" for each in columns)
+    ] or [""]
+
+
+def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
+    """Yield the kind, the folded columns and the resolution of the constraints that can have one."""
+    columns = table.definition.walk(tree.ColumnDefinition)
+    on_column = {each: [column.name.folded] for column in columns for each in column.constraints}
+    for each in table.definition.walk(tree.Constraint):
+        if isinstance(each, tree.NotNull):
+            yield "NOT NULL", on_column[each], each.resolution
+        elif isinstance(each, tree.PrimaryKey | tree.Unique):
+            yield "UNIQUE", on_column.get(each) or [*_listed_columns(each)], each.resolution
+
+
+def _listed_columns(key: tree.PrimaryKey | tree.Unique) -> Iterator[str]:
+    for node in key.walk(tree.Expression):
+        match node:
+            case tree.Reference(name=tree.Name(text=name)) | tree.Literal(value=str(name)):
+                yield fold(name)
