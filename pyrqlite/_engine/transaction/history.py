@@ -219,7 +219,7 @@ class History:
         writes = (write for write in self.writes for _ in write.items)
         for write, result in zip(writes, results, strict=False):
             if result.error is not None:
-                return write.failure(result.error, self._schemas)
+                return write.failure(result.error, self._schemas.keys())
         return None
 
     def change_in(self, results: Sequence[Result]) -> SerializationError | None:
