@@ -40,9 +40,9 @@ def random_program(seed: int) -> Program:
             ]
             steps.append(random.choice([insert, *others])._replace(call="shell"))
         if random.random() < restore:
-            steps.append(Step(0, "backup" if random.random() < 0.4 else "restore"))
-    fk, asyncio, exactly_once, blocks = (random.random() < share for share in (0.7, 0.1, 0.15, 0.4))
-    return Program(tuple(setup), tuple(steps), modes, fk, asyncio, exactly_once, blocks)
+            steps.append(Step(client, "backup" if random.random() < 0.4 else "restore"))
+    options = (random.random() < share for share in (0.7, 0.1, 0.15, 0.4, 0.2))
+    return Program(tuple(setup), tuple(steps), modes, *options)
 
 
 def _client(statements: Statements) -> Iterator[Step]:

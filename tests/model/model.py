@@ -5,8 +5,10 @@ the same outcome for each of its steps.
 
 - A transaction that changes data is explained on the newest state when it commits. That gives the next state.
 - After each step, a transaction is explained on some state of its lifetime, also if it never commits. One that
-  began by itself may mix states, but then it must not commit.
-- At READ COMMITTED a read is explained alone, unless the transaction has written its row.
+  began by itself may mix states, but then it must not commit. So may any after DDL without the driver, which
+  moves no version.
+- At READ COMMITTED a read is explained alone, unless the transaction has written its row. What ROLLBACK TO
+  has undone need not hold, as in a database with locks.
 - A conflict needs a write of somebody else during the transaction.
 - A new key is higher than all keys that are there.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
@@ -33,6 +35,7 @@ class Model:
         self.counts = counts
         self.oracle = Oracle(mode, fk)
         self.knows_functions = True  # false after steps that SQLite could not follow
+        self.has_met_outside_ddl = False  # during the open transaction
         self._events: list[Event] = []  # of the open transaction
         self._first = 0  # the newest state when it began
         self._functions = (0, 0)  # of the connection when it began
@@ -46,6 +49,7 @@ class Model:
         """Raise Difference if the outcome is wrong. Return whether the transaction has failed."""
         if not self._events:
             self._first, self._functions = self._newest, self.oracle.functions
+            self.has_met_outside_ddl = False
         if told.error == "SerializationError":
             self._judge_conflict(step, told)
             return True
@@ -61,7 +65,7 @@ class Model:
                 self._loaded = self._newest
         elif not self._is_explained_earlier(step, told):
             if not self._may_mix_states(step, told):
-                raise difference
+                raise Difference(difference.kind, f"{difference.detail}\nnoticed at {step}")
             self.counts["mixed states"] += 1
             self.knows_functions = False
         if told.error and (step.call == "commit" or not self.oracle.db.in_transaction):
@@ -86,7 +90,19 @@ class Model:
             write, outcome = self._events[-1]
             if not (write.sql == step.rereads and outcome.rowcount):
                 return
+        if self.mode == "read committed" and step.sql.startswith("ROLLBACK TO") and not told.error:
+            self._forget_undone()
         self._events.append((step, told))
+
+    def _forget_undone(self) -> None:
+        savepoints = []
+        for place, (step, told) in enumerate(self._events):
+            if step.sql.startswith("SAVEPOINT"):
+                savepoints.append(place)
+            elif step.sql.startswith("RELEASE") and not told.error:
+                savepoints.pop()
+        del self._events[savepoints[-1] + 1 :]
+        self.knows_functions = False
 
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]
@@ -134,7 +150,8 @@ class Model:
     def _may_mix_states(self, step: Step, told: Outcome) -> bool:
         if self._first == self._newest or not (told.in_transaction or told.error):
             return False
-        if self._events[0][0].sql != "implicit" and self.mode != "read committed":
+        is_strict = self._events[0][0].sql != "implicit" and self.mode != "read committed"
+        if is_strict and not self.has_met_outside_ddl:
             return False
         if step.is_read and all(earlier.is_read for earlier, _ in self._events[1:]):
             # Without own writes, the result is at least that of a committed state.

@@ -74,6 +74,9 @@ class Oracle:
         self.has_inserted_key = False
         try:
             if not self.db.in_transaction and self._begins(step):
+                if self.mode == "sqlite3" and step.call == "execute":
+                    # `sqlite3` prepares a statement before it begins.
+                    self.db.execute(f"EXPLAIN {step.sql}", step.parameters).fetchall()
                 self.db.execute("BEGIN")
             if step.keys:
                 self.highest_key = self._highest_key(step.keys.table)

@@ -16,7 +16,7 @@ Call = Literal[
     "rollback",
     "shell",  # bare HTTP, without the driver
     "backup",
-    "restore",
+    "restore",  # client 0 does it by bare HTTP, the others by the driver
 ]
 
 
@@ -77,6 +77,7 @@ class Program(NamedTuple):
     asyncio: bool = False
     exactly_once: bool = False
     blocks: bool = False  # `transaction()` in place of BEGIN
+    is_slow: bool = False  # as if much time passed before each commit
 
     def source(self, server: str) -> str:
         """Return a Python file that runs the program, and fails if there is a difference."""
@@ -118,4 +119,4 @@ class Difference(AssertionError):
 
     def __init__(self, kind: str, detail: str) -> None:
         super().__init__(f"{kind}: {detail}")
-        self.kind = kind
+        self.kind, self.detail = kind, detail

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import io
 import json
+import math
 import warnings
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
+from unittest import mock
 
 import pyrqlite
 from tests.model.client import Client
@@ -22,6 +24,9 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
     """Replace the database of these nodes and run the program. Raise the first Difference."""
     with warnings.catch_warnings(), ExitStack() as stack:
         warnings.simplefilter("ignore", pyrqlite.errors.DeterminismWarning)
+        # The only look inside. A slow commit repeats its reads, so the load of the machine would hide faults.
+        unchecked = "pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS"
+        stack.enter_context(mock.patch(unchecked, 0 if program.is_slow else math.inf))
         run = Run(program, urls, counts, stack)
         for step in program.steps:
             run.take(step)
@@ -37,8 +42,7 @@ class Run:
         self.urls = urls
         self.counts = counts
         self.states = [first_state(program.setup)]
-        loaded = send_once(urls[0], "POST", "/db/load", self.states[0])
-        assert loaded.json == {"results": []}, loaded
+        self._load(self.states[0])
         self.operator = stack.enter_context(closing(pyrqlite.connect(urls[0], autocommit=True)))
         self.shell = Oracle("autocommit", program.fk)
         self.models = [Model(mode, program.fk, self.states, counts) for mode in program.modes]
@@ -57,7 +61,10 @@ class Run:
             self._back_up()
         elif step.call == "restore":
             file, state = self._backup
-            self.operator.admin.load(io.BytesIO(file))
+            if step.client:
+                self.operator.admin.load(io.BytesIO(file))
+            else:
+                self._load(file)
             self.states.append(state)
         elif step.call == "shell":
             self._write_without_driver(step)
@@ -96,6 +103,10 @@ class Run:
                 )
         self.states[0] = first_state(setup)
 
+    def _load(self, file: bytes) -> None:
+        response = send_once(self.urls[0], "POST", "/db/load", file)
+        assert response.json == {"results": []}, response
+
     def _back_up(self) -> None:
         file = io.BytesIO()
         self.operator.admin.backup(file)
@@ -109,6 +120,8 @@ class Run:
         if bool(error) != bool(truth.error):
             raise Difference("shell", f"{step}\nnode: {error}\nSQLite: {truth}")
         self.states.append(self.shell.db.serialize("main"))
+        for model in self.models:
+            model.has_met_outside_ddl |= not (step.is_write or error)
 
     def _call(self, client: Client, model: Model, step: Step) -> None:
         if not client.can_run(step) or (step.uses_state and not model.knows_functions):

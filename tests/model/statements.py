@@ -71,6 +71,8 @@ GRAMMAR: dict[str, dict[str, float]] = {
         "SELECT id, sum(n) OVER (ORDER BY <key>) AS running FROM <t> ORDER BY <key>": 0.5,
         "WITH found AS (SELECT n FROM <t> WHERE <where>) SELECT n FROM found UNION ALL SELECT n FROM item": 1,
         "SELECT name FROM pragma_table_info('<t>') ORDER BY cid": 0.3,
+        "SELECT id, orders.n FROM account JOIN orders USING (id) WHERE id = $id": 0.5,
+        "SELECT rowid, n FROM counter WHERE name = '<t>'": 0.5,
         "<state>": 2,
         "<search>": 2,
     },

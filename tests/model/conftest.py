@@ -1,0 +1,13 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.model.search import Checker
+
+
+@pytest.fixture(scope="module")
+def checker(request: pytest.FixtureRequest) -> Iterator[Checker]:
+    with Checker(getattr(request, "param", "embedded")) as started:
+        yield started

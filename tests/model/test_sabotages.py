@@ -1,0 +1,187 @@
+"""If one rule of the driver is switched off, the checker finds a difference."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Any, NamedTuple, cast
+from unittest import mock
+
+import pytest
+
+from pyrqlite import SerializationError
+from tests.model.histories import random_program
+from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
+from tests.model.search import Checker
+from tests.properties import SCALE
+
+
+class Sabotage(NamedTuple):
+    target: str  # in `pyrqlite._engine`
+    replacement: object
+    witness: Program  # a short program that needs the rule
+
+    def applied(self) -> Any:
+        return mock.patch(f"pyrqlite._engine.{self.target}", self.replacement)
+
+
+def returns(value: object) -> Callable[..., object]:
+    return lambda *_, **__: value
+
+
+def flow_returns(value: object) -> Callable[..., object]:
+    def flow(*_: object, **__: object) -> Generator[None, None, object]:
+        yield from ()
+        return value
+
+    return flow
+
+
+def history(mode: Mode, *lines: str) -> Program:
+    """Return a program of lines such as "0 begin". Client 0 has this mode, and client 1 autocommit."""
+    steps: list[Step] = []
+    for tag, line in enumerate(lines):
+        who, sql = line.split(" ", 1)
+        if who == "shell":
+            steps.append(Step(0, "shell", sql))
+        elif sql == "add":
+            keys = NewKeys("t", (tag,), f"INSERT INTO t (id, tag) VALUES (new_key(0), {tag})")
+            steps.append(
+                Step(int(who), "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys, True)
+            )
+        elif sql.islower():
+            steps.append(Step(int(who), cast(Call, sql)))
+        else:
+            steps.append(Step(int(who), "execute", sql, rereads=RAISE if sql == GET else ""))
+    return Program(SETUP, tuple(steps), (mode, "autocommit"))
+
+
+SETUP = (
+    "CREATE TABLE t (id INTEGER PRIMARY KEY, n INT, tag INT)",
+    "CREATE TABLE word (name TEXT PRIMARY KEY)",
+    "INSERT INTO t (n) VALUES (1), (2)",
+)
+GET, RAISE = "SELECT n FROM t WHERE id = 1", "UPDATE t SET n = n + 1 WHERE id = 1"
+WORD, ROWID = "INSERT INTO word VALUES ('a')", "SELECT last_insert_rowid() AS id"
+STALE_READ = history("serializable", f"0 {GET}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
+TRANSACTION = "transaction.transaction.Transaction"
+SABOTAGES = {
+    "unknown is unknown": Sabotage(
+        "outcome.ConnectionState.defer_rowid",
+        returns(None),
+        history("serializable", "0 add", f"0 {WORD}", f"0 {ROWID}"),
+    ),
+    "keys follow time": Sabotage(
+        "key_reservation.key_to_follow",
+        flow_returns(0),
+        history(
+            "serializable",
+            *["0 add", "0 commit"] * 4,
+            "shell INSERT INTO t (id) VALUES (900)",
+            "0 add",
+        ),
+    ),
+    "a write holds for its schema": Sabotage(
+        "schema.fingerprint",
+        returns(None),
+        history(
+            "serializable",
+            f"1 {RAISE}",
+            "0 SELECT * FROM t",
+            f"0 {WORD}",
+            "shell ALTER TABLE t ADD COLUMN x",
+            "0 commit",
+        ),
+    ),
+    "a restore ends transactions": Sabotage(
+        "transaction.versions.raise_watermark",
+        lambda clock: ["DELETE FROM _pyrqlite_versions WHERE ? < 0", clock.next()],
+        history(
+            "serializable",
+            f"1 {RAISE}",
+            "0 backup",
+            f"1 {RAISE}",
+            f"0 {GET}",
+            f"0 {WORD}",
+            "0 restore",
+            "1 UPDATE t SET n = 7 WHERE id = 2",
+            "0 commit",
+        ),
+    ),
+    "what was told is compared": Sabotage(
+        "transaction.steps.Observation.check",
+        returns(None),
+        history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
+    ),
+    "own rows are validated": Sabotage(
+        "transaction.read.validates_own_rows",
+        returns(False),
+        history("read committed", f"0 {RAISE}", f"0 {GET}", f"1 {RAISE}", "0 commit"),
+    ),
+    "one state is shown": Sabotage(
+        f"{TRANSACTION}.shows_one_state",
+        returns(False),
+        history("autocommit", "0 begin", f"0 {GET}", f"1 {RAISE}", "0 SELECT sum(n) FROM t"),
+    ),
+    "failed stays failed": Sabotage(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
+    "the commit asserts versions": Sabotage(
+        "transaction.history.History.observed", returns({}), STALE_READ
+    ),
+    "a lone client has no conflict": Sabotage(
+        "transaction.commit.needs_replay",
+        mock.Mock(side_effect=SerializationError("no")),
+        history("serializable", f"0 {RAISE}", "0 commit"),
+    ),
+    "known is known": Sabotage(
+        "outcome.ConnectionState.note",
+        lambda state, _: state.forget(),
+        history("serializable", "0 add", f"0 {ROWID}"),
+    ),
+}
+
+
+@pytest.mark.parametrize("rule", SABOTAGES)
+def test_model_notices(checker: Checker, rule: str) -> None:
+    sabotage = SABOTAGES[rule]
+    assert checker.difference(sabotage.witness) is None
+    with sabotage.applied():
+        difference = checker.difference(sabotage.witness)
+    assert difference
+    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
+
+
+def test_model_notices_a_missing_replay(checker: Checker) -> None:
+    """The replay guards against regions that miss something. So let them miss everything."""
+    unusual = "SELECT a.n FROM t a JOIN t b USING (id)"
+    program = history("serializable", f"0 {unusual}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
+    with SABOTAGES["the commit asserts versions"].applied():
+        assert checker.difference(program) is None
+        with Sabotage("transaction.commit.needs_replay", returns(False), program).applied():
+            assert checker.difference(program)
+
+
+@pytest.mark.skipif(SCALE == 1, reason="takes minutes: set PYRQLITE_EXAMPLES")
+@pytest.mark.parametrize("rule", SABOTAGES)
+def test_random_programs_notice(checker: Checker, rule: str) -> None:
+    for program in map(random_program, range(round(300 * SCALE))):
+        with SABOTAGES[rule].applied():
+            difference = checker.difference(program)
+        if difference and not checker.difference(program):
+            return
+    pytest.fail("no program needs this rule")
+
+
+def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
+    texts = ["SELECT 1", "INSERT INTO t VALUES (5)", "SELECT 2", "SELECT changes() AS n"]
+    program = Program(
+        ("CREATE TABLE t (id INTEGER PRIMARY KEY)", "CREATE TABLE unused (x)"),
+        tuple(Step(0, "execute", sql) for sql in texts),
+        ("autocommit",),
+    )
+    with Sabotage("outcome.ConnectionState.note", returns(None), program).applied():
+        difference = checker.difference(program)
+        assert difference
+        source = checker.report(program, difference)
+        assert [sql for sql in [*texts, "unused"] if sql in source] == texts[1::2]
+        with pytest.raises(Difference, match="rows of execute"):
+            exec(source, {})
+    exec(source, {})
