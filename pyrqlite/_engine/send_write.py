@@ -264,8 +264,9 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
             raise NewerError
         if any(versions.is_held(result.error) for result in others):
             raise _HeldError
-        # A write with RETURNING names the version table too.
-        error = first_error([*others, *filter(lacks_version_table, results)])
+        # A write with RETURNING names the version table too, and an INSERT that of the keys.
+        lacking = [each for each in results if lacks_version_table(each) or _lacks_key_table(each)]
+        error = first_error([*others, *lacking])
         if isinstance(error, ProgrammingError):
             raise _MissingTableError(error)
         if error is not None:
@@ -331,6 +332,10 @@ def _create_write_tables(session: Session) -> Flow[None]:
         tables.append(ROW_KEYS)
     yield from _create_tables(session, tables)
     session.database.has_idempotency_table = session.options.exactly_once
+
+
+def _lacks_key_table(result: Result) -> bool:
+    return result.error == f"no such table: {ROW_KEYS}"
 
 
 def lacks_version_table(result: Result) -> bool:
