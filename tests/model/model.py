@@ -9,7 +9,8 @@ the same outcome for each of its steps.
   moves no version.
 - At READ COMMITTED a read is explained alone, unless the transaction has written its row. What ROLLBACK TO
   has undone need not hold, as in a database with locks.
-- A conflict needs a write of somebody else during the transaction.
+- A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
+  cost each client one later conflict that names the schema.
 - A new key is higher than all keys that are there.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY. Any other error that SQLite does not raise is a difference.
@@ -36,6 +37,7 @@ class Model:
         self.oracle = Oracle(mode, fk)
         self.knows_functions = True  # false after steps that SQLite could not follow
         self.has_met_outside_ddl = False  # during the open transaction
+        self.may_have_old_schema = False
         self._events: list[Event] = []  # of the open transaction
         self._first = 0  # the newest state when it began
         self._functions = (0, 0)  # of the connection when it began
@@ -160,7 +162,9 @@ class Model:
         return True
 
     def _judge_conflict(self, step: Step, told: Outcome) -> None:
-        if self._first == self._newest:
+        if self.may_have_old_schema and "changed the schema" in told.message:
+            self.may_have_old_schema = False
+        elif self._first == self._newest:
             raise Difference("conflict of a lone client", f"{step}\n{told.message}")
         self.counts["conflicts"] += 1
         if self._explain(self._newest, Step(step.client, "commit"), Outcome()) is None:

@@ -76,7 +76,7 @@ class Oracle:
             if not self.db.in_transaction and self._begins(step):
                 if self.mode == "sqlite3" and step.call == "execute":
                     # `sqlite3` prepares a statement before it begins.
-                    self.db.execute(f"EXPLAIN {step.sql}", step.parameters).fetchall()
+                    list(self.db.execute(f"EXPLAIN QUERY PLAN {step.sql}", step.parameters))
                 self.db.execute("BEGIN")
             if step.keys:
                 self.highest_key = self._highest_key(step.keys.table)

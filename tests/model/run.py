@@ -66,6 +66,8 @@ class Run:
             else:
                 self._load(file)
             self.states.append(state)
+            for model in self.models:
+                model.may_have_old_schema = True
         elif step.call == "shell":
             self._write_without_driver(step)
         else:
@@ -120,8 +122,9 @@ class Run:
         if bool(error) != bool(truth.error):
             raise Difference("shell", f"{step}\nnode: {error}\nSQLite: {truth}")
         self.states.append(self.shell.db.serialize("main"))
-        for model in self.models:
-            model.has_met_outside_ddl |= not (step.is_write or error)
+        if not (step.is_write or error):
+            for model in self.models:
+                model.has_met_outside_ddl = model.may_have_old_schema = True
 
     def _call(self, client: Client, model: Model, step: Step) -> None:
         if not client.can_run(step) or (step.uses_state and not model.knows_functions):

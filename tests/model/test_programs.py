@@ -9,7 +9,7 @@ from itertools import islice
 import pytest
 
 from tests.model.histories import random_program, small_programs
-from tests.model.program import Program
+from tests.model.program import NewKeys, Program, Step
 from tests.model.search import Checker, refuses_too_much
 from tests.properties import SCALE
 
@@ -38,3 +38,17 @@ def test_random_programs(checker: Checker, programs: int) -> None:
 
 def test_small_histories(checker: Checker) -> None:
     expect_no_difference(checker, islice(small_programs(), 0, None, max(1, round(499 / SCALE))))
+
+
+def test_pipeline_after_a_restore_that_has_no_table_of_keys(checker: Checker) -> None:
+    def insert(tag: int) -> Step:
+        keys = NewKeys("t", (tag,), f"INSERT INTO t VALUES (new_key(0), {tag})")
+        return Step(0, "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys)
+
+    steps = (
+        *(Step(0, "executescript", "DELETE FROM t"), Step(0, "backup")),
+        *(insert(1), Step(0, "commit"), insert(2), Step(0, "commit"), Step(0, "restore")),
+        insert(3)._replace(call="pipeline"),
+    )
+    program = Program(("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)",), steps, ("serializable",))
+    assert checker.difference(program) is None
