@@ -181,7 +181,7 @@ class Statements:
         return self._insert(verb, rows, tail, style)._replace(asks_rowid=asks_rowid)
 
     def first_row(self, number: int) -> str:
-        row = self._row(True) | dict(zip(self.table.key, self.table.key_of(number), strict=True))
+        row = self._row(False) | dict(zip(self.table.key, self.table.key_of(number), strict=True))
         return self._insert("INSERT", [row], "", "literal").sql
 
     def expand(self, text: str) -> str:
@@ -205,6 +205,9 @@ class Statements:
         key = zip(self.table.key, self.table.key_of(self.random.randint(1, 12)), strict=True)
         values = {column: self._value(column) for column in ("name", "n", "state", "data")}
         parent = self._parent() if self.table.parent else {}
+        if automatic and self.table.parent and self.table.parent.name == self.table.name:
+            # It might refer to itself, and after an error nobody knows which key it had.
+            parent = dict.fromkeys(parent)
         return {**({} if automatic else dict(key)), **values, **parent, "tag": next(self._tags)}
 
     def _number(self) -> int:
