@@ -52,3 +52,13 @@ def test_pipeline_after_a_restore_that_has_no_table_of_keys(checker: Checker) ->
     )
     program = Program(("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)",), steps, ("serializable",))
     assert checker.difference(program) is None
+
+
+def test_trigger_refuses_a_pipeline_that_is_replayed(checker: Checker) -> None:
+    setup = (
+        "CREATE TABLE t (id INTEGER PRIMARY KEY)",
+        "CREATE TRIGGER quota BEFORE INSERT ON t BEGIN SELECT RAISE(ABORT, 'full'); END",
+    )
+    script = "INSERT INTO t VALUES (1); DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 1)"
+    program = Program(setup, (Step(0, "pipeline", script),), ("serializable",))
+    assert checker.difference(program) is None

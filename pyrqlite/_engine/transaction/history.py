@@ -214,12 +214,17 @@ class History:
             return bool(self.writes)
         return not regions.isdisjoint(self._write_set)
 
+    @property
+    def schemas(self) -> frozenset[Schema]:
+        """The schemas that the statements were planned with."""
+        return frozenset(self._schemas)
+
     def failure_in(self, results: Sequence[Result]) -> Exception | None:
         """Return the error of the first write that has failed, by the results of `items`; None if none has."""
         writes = (write for write in self.writes for _ in write.items)
         for write, result in zip(writes, results, strict=False):
             if result.error is not None:
-                return write.failure(result.error, self._schemas.keys())
+                return write.failure(result.error, self.schemas)
         return None
 
     def change_in(self, results: Sequence[Result]) -> SerializationError | None:

@@ -208,11 +208,11 @@ class Write:
             follows_writes,
         )
 
-    def check(self, results: Sequence[Result]) -> None:
+    def check(self, results: Sequence[Result], schemas: Set[Schema]) -> None:
         """Raise an error if the write has failed in a dry run, or has another result than the program was told."""
         for result in results:
             if result.error is not None:
-                raise self.failure(result.error)
+                raise self.failure(result.error, schemas)
         if self.result is not None:
             if self.result.is_repeatable:
                 self.result.check(results)
