@@ -60,12 +60,14 @@ def fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
 
 def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
-    texts = [text for name in tables for text in schema.texts_of(name)]
+    # Each node runs VACUUM when it likes, which drops a last semicolon from the comment after an index.
+    texts = [text.rstrip(";") for name in tables for text in schema.texts_of(name)]
     differs = one_line(f"""
         (
             -- Each known definition counts 1. An unknown one outweighs them all.
             SELECT total(iif(
-                iif(name GLOB '{INTERNAL_PREFIX}*', name, sql) IN ({",".join("?" * len(texts))}), 1, 1e9
+                rtrim(iif(name GLOB '{INTERNAL_PREFIX}*', name, sql), ';')
+                IN ({",".join("?" * len(texts))}), 1, 1e9
             ))
             FROM main.sqlite_schema
             WHERE tbl_name COLLATE NOCASE IN ({",".join("?" * len(tables))}) AND sql IS NOT NULL

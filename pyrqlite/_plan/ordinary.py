@@ -78,6 +78,29 @@ def is_volatile(root: tree.Node, schema: Schema | None, access: Access) -> bool:
     )
 
 
+def steady_table(root: tree.Node, schema: Schema | None, access: Access) -> str | None:
+    """Return the target of a write if it copies from no table, and its triggers only write to others."""
+    if schema is None or not isinstance(root, tree.Write) or not access.has_known_tables:
+        return None
+    name = root.target.name.folded
+    triggers = [each.definition for table in access.written for each in schema.triggers_on(table)]
+    is_rewritten = any(
+        isinstance(trigger, tree.Unknown)
+        or any(target.name.folded == name for target in trigger.walk(tree.Target))
+        for trigger in triggers
+    )
+    return None if is_rewritten or root.has(tree.Table) or name in schema.views else name
+
+
+def shows_implicit_rowid(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+    """Return whether a statement or its views may use a rowid that is not a column."""
+    return schema is not None and any(
+        table.kind == "table" and uses_implicit_rowid(node, table)
+        for table in filter(None, map(schema.table, access.tables))
+        for node in _with_views([root], schema)
+    )
+
+
 def promises_order(root: tree.Node, schema: Schema | None) -> bool:
     """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
     return any(

@@ -25,7 +25,13 @@ from pyrqlite._plan.definitions import used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
-from pyrqlite._plan.ordinary import is_ordinary, is_volatile, promises_order
+from pyrqlite._plan.ordinary import (
+    is_ordinary,
+    is_volatile,
+    promises_order,
+    shows_implicit_rowid,
+    steady_table,
+)
 from pyrqlite._plan.packed_read import PackedRead, columns_query
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
@@ -103,6 +109,16 @@ class Plan:
     def is_volatile(self) -> bool:
         """Whether it may show or store something else each time, although the data are the same."""
         return is_volatile(self.statement.tree, self.schema, self.access.wide)
+
+    @cached_property
+    def steady_table(self) -> str | None:
+        """The target of a write, folded, if only the statement's own values get there."""
+        return steady_table(self.statement.tree, self.schema, self.access.wide)
+
+    @cached_property
+    def shows_implicit_rowid(self) -> bool:
+        """Whether it may show a rowid that SQLite chooses only at the commit."""
+        return shows_implicit_rowid(self.statement.tree, self.schema, self.access.wide)
 
     @cached_property
     def used_names(self) -> frozenset[str]:

@@ -131,3 +131,63 @@ def test_fingerprint_with_foreign_keys(change: str, differs: bool) -> None:
     expected = fingerprint(node.schema(), frozenset({"parent"}))
     node.database.execute(change)
     assert node.database.execute(f"SELECT {expected.differs}", expected.values).get == differs
+
+
+@pytest.mark.parametrize(
+    "change", ["DROP INDEX by_a", "DROP VIEW v; CREATE VIEW v AS SELECT a FROM t"]
+)
+def test_a_read_by_an_old_schema_shows_no_phantom(
+    change: str, one: Connection, other: Connection, shell: PlainClient
+) -> None:
+    other.executescript("CREATE INDEX by_a ON t (a); CREATE VIEW v AS SELECT n AS a FROM u")
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    run(shell, change)
+    count = f"SELECT count(*) FROM {'v' if 'VIEW' in change else 't'} WHERE a = 7"
+    one.execute("BEGIN")
+    assert query(one, count) == [(0,)]
+    other.execute("INSERT INTO t VALUES (2, 7, '')")
+    with pytest.raises(SerializationError):
+        query(one, count)
+
+
+def test_read_committed_compares_a_counter_that_is_found_by_name(
+    connect: Connect, shell: PlainClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 0)
+    run(shell, "INSERT INTO u (name) VALUES ('invoice')")
+    client = connect(isolation_level="READ COMMITTED")
+    client.execute("UPDATE u SET n = n + 1 WHERE name = 'invoice'")
+    assert query(client, "SELECT n FROM u WHERE name = 'invoice'") == [(1,)]
+    run(shell, "UPDATE u SET n = n + 1")
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+@pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
+@pytest.mark.parametrize("returning", ["", "RETURNING a"])
+def test_the_clock_of_an_audit_table_hides_no_change(
+    returning: str,
+    one: Connection,
+    other: Connection,
+    shell: PlainClient,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 0)
+    other.executescript("""
+        INSERT INTO t VALUES (1, 0, '');
+        CREATE TABLE audit (a, at DEFAULT CURRENT_TIMESTAMP);
+        CREATE TRIGGER log AFTER UPDATE ON t BEGIN INSERT INTO audit (a) VALUES (new.a); END
+    """)
+    one.execute("UPDATE t SET b = 'used' WHERE id = 1")
+    rows = one.execute(f"UPDATE t SET a = a + 1 WHERE id = 1 {returning}")
+    assert (rows.fetchall() if returning else query(one, "SELECT a FROM t")) == [(1,)]
+    run(shell, "UPDATE t SET a = a + 1")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_vacuum_of_one_node_keeps_the_fingerprint() -> None:
+    node = LocalNode("CREATE TABLE t (a)", "CREATE INDEX by_a ON t (a) -- lookups;;")
+    expected = fingerprint(node.schema(), frozenset({"t"}))
+    node.database.execute("VACUUM")
+    assert not node.database.execute(f"SELECT {expected.differs}", expected.values).get

@@ -226,3 +226,28 @@ def test_a_migration_is_replayed_once(one: Connection) -> None:
     sent = counting(one)
     one.commit()
     assert sent.paths == ["/db/request", "/db/execute"]
+
+
+def test_read_committed_remembers_a_number_from_an_undone_savepoint(connect: Connect) -> None:
+    clients = [connect(isolation_level="READ COMMITTED") for _ in range(2)]
+    for client in clients:
+        client.execute("UPDATE account SET n = n + 1 WHERE id = 1")
+        client.execute("SAVEPOINT attempt")
+        assert query(client, BALANCE, 1) == [(51,)]
+        client.execute("ROLLBACK TO attempt")
+    clients[0].commit()
+    with pytest.raises(SerializationError):
+        clients[1].commit()
+
+
+@pytest.mark.parametrize("columns", ["name", "name TEXT PRIMARY KEY"])
+def test_read_committed_gives_no_rowid_twice(
+    columns: str, connect: Connect, other: Connection
+) -> None:
+    other.execute(f"CREATE TABLE tag ({columns})")
+    client = connect(isolation_level="READ COMMITTED")
+    client.execute("INSERT INTO tag VALUES ('mine')")
+    assert query(client, "SELECT rowid FROM tag WHERE name = 'mine'") == [(1,)]
+    other.execute("INSERT INTO tag VALUES ('theirs')")
+    with pytest.raises(SerializationError):
+        client.commit()

@@ -136,7 +136,7 @@ class History:
         if write.result is not None:
             self._followed_writes = len(self.writes)
         if write.is_volatile or (write.is_dml and self.shows_volatile(write.access)):
-            self._volatile_tables |= write.access.written
+            self._volatile_tables |= write.access.written - {write.steady_table}
         self._index_write(write)
 
     def shows_volatile(self, access: Access) -> bool:
@@ -144,6 +144,12 @@ class History:
         if EVERYTHING in self._volatile_tables or not access.has_known_tables:
             return bool(self._volatile_tables)
         return not self._volatile_tables.isdisjoint(access.tables)
+
+    def returns_volatile(self, write: Write) -> bool:
+        """Return whether the RETURNING of the next write may differ in each run."""
+        if write.steady_table is not None:
+            return not self._volatile_tables.isdisjoint((EVERYTHING, write.steady_table))
+        return write.is_volatile or self.shows_volatile(write.access)
 
     def steps_with(self, observations: Iterable[Observation]) -> list[Step]:
         """Return the steps without other reads and errors than these."""
@@ -248,6 +254,7 @@ class History:
             self._followed_writes = len(self.writes)
             read_sets = (write.access.read_set for write in self.writes)
             observation.read_before = frozenset[Region]().union(*read_sets)
+            observation.is_partial &= not observation.access.wide <= observation.read_before
             observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
         elif self.writes:
             observation.skipped = self._write_set  # a copy for each read would take too long
@@ -335,9 +342,18 @@ class History:
             self.has_mixed_schemas |= any(
                 old.texts_of(name) != schema.texts_of(name) for name in self.used_names
             ) or (schema.enforces_foreign_keys and old.size_of_tables != schema.size_of_tables)
+            if self.has_mixed_schemas:
+                self._widen_reads(schema)
         self.schema = schema
         self.note_names(plan)
         self._schema_time = time if self._schema_time is None else min(time, self._schema_time)
+
+    def _widen_reads(self, schema: Schema) -> None:
+        """Let reads depend on whole tables if others now note other regions than they were planned with."""
+        for each in self.observations:
+            if (access := each.find_access(schema)) != each.access:
+                each.read_before |= access.wide
+                self._index_reads(each)
 
     def note_names(self, plan: Plan) -> None:
         """Note the definitions that a statement rests on."""
@@ -381,7 +397,7 @@ class History:
         """Undo the writes after a savepoint, which stays."""
         del self.savepoints[self._depth_of(name) + 1 :]
         savepoint = self.savepoints[-1]
-        if self.isolation is Isolation.SERIALIZABLE:
+        if self.isolation is Isolation.SERIALIZABLE or self._has_shown_kept_rows(savepoint):
             # Nothing rests on these writes of a pipeline. They have never run, and might fail in a replay.
             unseen = self.writes[max(savepoint.writes, self._followed_writes) :]
             unrun = {write for write in unseen if not write.is_observed}
@@ -403,6 +419,16 @@ class History:
         self.keys.forget_writes()
         for write in kept:
             self._index_write(write)
+
+    def _has_shown_kept_rows(self, savepoint: Savepoint) -> bool:
+        """Return whether a query after a savepoint may have shown rows that were written before it."""
+        kept = {
+            table for write in self.writes[: savepoint.writes] for table in write.access.written
+        }
+        return any(
+            each.follows_writes and not each.access.write_set and kept & each.access.tables
+            for each in self.observations[savepoint.observations :]
+        )
 
     def _observe_undone_writes(self, savepoint: Savepoint) -> None:
         """Prevent write skew by way of an undone write: the program has learned, say, that a key was free.

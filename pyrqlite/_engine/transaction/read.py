@@ -82,6 +82,7 @@ class _Read:
             if outcome is None:
                 is_changed = True
                 self._is_observed |= validates_own_rows(self._history)
+                self._is_observed |= prepared.completed.shows_implicit_rowid
                 snapshot = Snapshot([versions.CLOCK, *self._key_items] if self._is_observed else ())
                 outcome = yield from read_rows(
                     session, self._query, partial(_after_writes, transaction), snapshot
@@ -137,6 +138,7 @@ class _Read:
         long_reals = not database.capabilities.has_exact_json_reals
         plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
         is_by_key = not self._key_items and self._access.read_set != self._access.wide
+        is_whole = prepared.original.locks or is_by_key or prepared.completed.shows_implicit_rowid
         observation = Observation(
             prepared.original.text,
             self._find_access,
@@ -152,7 +154,7 @@ class _Read:
             is_volatile=prepared.completed.is_volatile
             or (not options.freeze and bool(plan.calls.all))
             or (is_changed and history.shows_volatile(self._access)),
-            is_partial=not (self._is_serializable or prepared.original.locks or is_by_key),
+            is_partial=not (self._is_serializable or is_whole),
             times=snapshot.times,
         )
         history.add_read(observation)

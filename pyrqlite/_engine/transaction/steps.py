@@ -180,6 +180,8 @@ class Write:
     is_ordinary: bool = True
     # It may store a clock or a random number that is no constant.
     is_volatile: bool = False
+    # Its target, if such values cannot get there.
+    steady_table: str | None = None
 
     @property
     def has_known_tables(self) -> bool:

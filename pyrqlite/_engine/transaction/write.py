@@ -88,6 +88,7 @@ def _attempt(
         key_changes=keyed.plan.key_changes.bind(keyed.rows, keyed.keys),
         is_ordinary=original.is_ordinary,
         is_volatile=prepared.completed.is_volatile or not options.freeze,
+        steady_table=original.steady_table if options.freeze else None,
         # Of many rows no key is shown, so it does not matter who makes them.
         is_certain=is_certain(
             statement, schema, has_own_keys=bool(keyed.keys) or not prepared.is_single
@@ -274,9 +275,7 @@ def _run(
         observation.items = write.items[: len(own)]  # a dry run ends with the statement that fails
         transaction.history.add_error(observation, error)
         raise
-    observation.is_volatile = bool(outcome.rows) and (
-        write.is_volatile or transaction.history.shows_volatile(write.access)
-    )
+    observation.is_volatile = bool(outcome.rows) and transaction.history.returns_volatile(write)
     if not write.is_certain:
         transaction.history.observe(observation)
     previous = transaction.schema or session.database.schema_cache.schema
