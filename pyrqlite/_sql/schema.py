@@ -23,7 +23,7 @@ N = TypeVar("N", bound=tree.Node)
 INTERNAL_PREFIX = "_pyrqlite_"
 # The bytes of the definitions of the user's tables. A node makes sqlite_stat1 when it likes.
 SIZE_OF_TABLES = (
-    "SELECT coalesce(sum(octet_length(sql)), 0) FROM main.sqlite_schema"
+    "SELECT coalesce(sum(length(CAST(sql AS BLOB))), 0) FROM main.sqlite_schema"
     f" WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{INTERNAL_PREFIX}*'"
 )
 # One JSON text each. The first has to stay the first: it makes a connection with an old schema load the new one.
