@@ -46,6 +46,9 @@ def _class_of(error: BaseException | None) -> type[OperationalError] | None:
     if isinstance(error, pyrqlite.OutcomeUnknownError):
         return OutcomeUnknownError
     if isinstance(error, pyrqlite.SerializationError):
-        is_unique = error.sqlite_errorname == "SQLITE_CONSTRAINT_UNIQUE"
+        is_unique = error.sqlite_errorname in (
+            "SQLITE_CONSTRAINT_UNIQUE",
+            "SQLITE_CONSTRAINT_PRIMARYKEY",
+        )
         return UniqueConflictError if is_unique else SerializationError
     return None

@@ -6,8 +6,9 @@ from collections.abc import Iterable
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
 from pyrqlite._engine.foreign_keys import expects_no_actions
-from pyrqlite._engine.prepare import Prepared, Rows, adapt_row, adapt_rows, prepare
+from pyrqlite._engine.prepare import Prepared, Rows, adapt_row, adapt_rows, drop_returning, prepare
 from pyrqlite._engine.read import read, read_plain
+from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
@@ -25,7 +26,7 @@ from pyrqlite._engine.violations import resolve_violation
 from pyrqlite._engine.write import change_database, write
 from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
-from pyrqlite._plan.syntax import begins_with_common_tables, ends_with_returning
+from pyrqlite._plan.syntax import begins_with_common_tables
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
@@ -63,10 +64,7 @@ def execute_many(
     statement = parse(sql)
     if statement.kind is not StatementKind.WRITE:
         raise ProgrammingError("executemany() can only execute DML statements.")
-    rows = adapt_rows(statement, parameters)
-    if ends_with_returning(statement):
-        statement = parse(statement.without_returning)
-        rows = [values[: statement.placeholders.count] for values in rows]
+    statement, rows = drop_returning(statement, adapt_rows(statement, parameters))
     outcome = yield from _execute_with_state(session, statement, rows, options)
     return Outcome(rowcount=outcome.rowcount)
 
@@ -76,6 +74,11 @@ def _execute_with_state(
 ) -> Flow[Outcome]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks."""
     state, schema = session.state, session.database.schema_cache.schema
+    if session.is_pipelined:
+        statement, rows = drop_returning(statement, rows)
+    elif statement.verb == "DROP":  # its foreign keys say whether it counts rows
+        yield from current_schema(session)
+        schema = _known_schema(session)
     if state.pending_rowid is not None and reads_rowid(plan(statement, schema).calls):
         yield from find_rowid(session, state.pending_rowid)
     is_counted = statement.kind is StatementKind.WRITE and bool(rows)

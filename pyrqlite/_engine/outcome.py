@@ -25,6 +25,10 @@ class PendingRowid:
     is_known: bool = False
     # Once it is known; None if the write has made none.
     value: int | None = None
+    # It is the rowid of the write before, which an upsert may have left or made again in another table.
+    is_repeated: bool = False
+    # The table, if the write gives its rows the rowids after the largest one.
+    appended_table: str | None = None
 
     def resolve(self, value: int | None) -> None:
         """Note the rowid, or None if the write has made none."""
@@ -76,7 +80,7 @@ class ConnectionState:
     total_changes: int | None = 0
     # Of the last INSERT, if its outcome had no rowid.
     pending_rowid: PendingRowid | None = None
-    _rowid: int | None = 0  # before that INSERT
+    _rowid: int | PendingRowid | None = 0  # before that INSERT
     settings: frozenset[str] = frozenset()
     foreign_keys: bool | None = None  # what a PRAGMA has asked for
     lock_timeout: float | None = None  # seconds, by PRAGMA busy_timeout
@@ -86,8 +90,14 @@ class ConnectionState:
         """The last rowid that the connection has made; None if it is not known."""
         pending = self.pending_rowid
         if pending is None or (pending.is_known and pending.value is None):
-            return self._rowid
+            return self._earlier_rowid
+        if pending.is_repeated and pending.value != self._earlier_rowid:
+            return None  # an INSERT between the two was undone
         return pending.value
+
+    @property
+    def _earlier_rowid(self) -> int | None:
+        return self._rowid.value if isinstance(self._rowid, PendingRowid) else self._rowid
 
     def note(self, outcome: Outcome) -> None:
         """Remember the counts of an INSERT, REPLACE, UPDATE or DELETE."""
@@ -107,10 +117,15 @@ class ConnectionState:
 
     def defer_rowid(self, pending: PendingRowid) -> None:
         """Hide the last rowid: else a child would get the parent that was inserted before its own."""
-        self._rowid, self.pending_rowid = self.last_insert_rowid, pending
+        earlier = self.pending_rowid
+        is_open = earlier is not None and not earlier.is_known and not earlier.is_ambiguous
+        self._rowid = earlier if is_open else self.last_insert_rowid
+        self.pending_rowid = pending
 
     def note_failure(self, error: BaseException, counts: Counts, runs: int) -> None:
         """Forget what a failed write may have changed. SQLite keeps even the rowid of a row that it has undone."""
+        if isinstance(error, NotSupportedError) and isinstance(error.__cause__, IntegrityError):
+            self.forget()  # SQLite's FAIL would have kept and counted a part of it
         if isinstance(error, ProgrammingError | NotSupportedError):
             return  # it has not begun to run
         is_undone = isinstance(error, Error) and not isinstance(error, OutcomeUnknownError)

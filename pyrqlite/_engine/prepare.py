@@ -16,9 +16,10 @@ from pyrqlite._plan.determinism.constants import Constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
 from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.syntax import ends_with_returning
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite._sql.statement import Statement, StatementKind, parse, parse_once
 from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
 from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
@@ -55,6 +56,14 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
 
 def _adapt(values: Sequence[Any]) -> Sequence[Value]:
     return [value if type(value) in AS_THEY_ARE else adapt(value) for value in values]
+
+
+def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
+    """Remove a RETURNING that nobody reads. With it, the server would report the count of the write before."""
+    if not ends_with_returning(statement):
+        return statement, rows
+    statement = parse(statement.without_returning)
+    return statement, [values[: statement.placeholders.count] for values in rows]
 
 
 @dataclass(slots=True)

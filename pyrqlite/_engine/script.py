@@ -10,7 +10,7 @@ from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
 from pyrqlite._engine.key_reservation import with_next_key_in_text
-from pyrqlite._engine.prepare import prepare
+from pyrqlite._engine.prepare import drop_returning, prepare
 from pyrqlite._engine.schema import (
     current_schema,
     expected_definitions,
@@ -100,7 +100,8 @@ def _apply(
         refuse(statement)
         if expects_no_actions(session, statement):
             without_actions.add(len(kept))
-        kept.append((yield from apply_settings(session, statement)))
+        unread, _ = drop_returning(statement, [])
+        kept.append((yield from apply_settings(session, unread)))
     flow = write_script(session, kept, replace(options, queue=False, wait=False), without_actions)
     flow = classify_script_error(session, kept, flow)
     only_reads = all(statement.kind is StatementKind.READ for statement in kept)
@@ -138,7 +139,7 @@ def write_script(
 
     `without_actions` are the indexes of those for which foreign keys must not change rows.
     """
-    writes = any(statement.kind is StatementKind.WRITE for statement in statements)
+    writes = any(each.kind is StatementKind.WRITE or each.verb == "DROP" for each in statements)
     while True:
         stored = (yield from current_schema(session)) if writes or without_actions else None
         try:

@@ -14,6 +14,7 @@ from pyrqlite._plan.counts import NO_ROWID, Counts, needs_own_rowid, set_rowid, 
 from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import Result
+from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 
@@ -31,6 +32,8 @@ class ScriptState:
         self._state = state
         # Of each statement so far: True for DDL that writes rows, False for other statements without a count.
         self._counts: list[Counts | bool] = []
+        # Whether its DDL may have made foreign keys that the stored schema lacks.
+        self._may_add_keys = False
         rowid = state.last_insert_rowid
         # The statements that come before those of the script.
         self.lead = (
@@ -50,6 +53,11 @@ class ScriptState:
             self._counts.append(counts if is_current else counts._replace(has_side_effects=True))
             self.values = replace(self.values, changes="changes()", total_changes=None)
         else:
+            if self._may_add_keys and schema is not None and schema.enforces_foreign_keys:
+                schema = None
+            self._may_add_keys |= plan.statement.verb == "ALTER" or plan.statement.tree.has(
+                tree.ForeignKey
+            )
             self._counts.append(writes_internally(plan.statement, schema))
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)

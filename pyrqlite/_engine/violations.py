@@ -7,7 +7,12 @@ from collections.abc import Sequence
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import Outcome, Session
 from pyrqlite._engine.transaction.transaction import Status, Transaction
-from pyrqlite._plan.resolutions import raised_resolutions, trigger_definitions, violation_of
+from pyrqlite._plan.resolutions import (
+    names_primary_key,
+    raised_resolutions,
+    trigger_definitions,
+    violation_of,
+)
 from pyrqlite._protocol.errors import is_built_in_message, trigger_error
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -40,11 +45,15 @@ def resolve_violation(
     violation = violation_of(text, statement, schema)
     if violation.is_raised:
         error = trigger_error(text)
+    elif names_primary_key(text, schema):
+        error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_CONSTRAINT_PRIMARYKEY", 1555
     if "FAIL" in violation.resolutions:
+        cause = error
         error = NotSupportedError(
             f"{text}; FAIL would keep what the statement has done before this error, but rqlite has undone all of "
             "it: use ABORT in the statement, the constraint or the trigger"
         )
+        error.__cause__ = cause
     if transaction is not None:
         if violation.is_raised:
             yield from transaction.check_consistent()

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.driver_tables import LAST_ROWID, create
+from pyrqlite._plan.footprint import footprint
 from pyrqlite._plan.syntax import resolution
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql import tree
@@ -125,6 +126,28 @@ def writes_internally(statement: Statement, schema: Schema | None) -> bool:
     match statement.tree:
         case tree.CreateVirtualTable():
             return True
-        case tree.Drop(kind="table"):
-            return schema is None or schema.enforces_foreign_keys
+        case tree.Drop(kind="table", name=name):
+            return schema is None or (
+                schema.enforces_foreign_keys and _is_linked(name.folded, schema)
+            )
     return False
+
+
+def _is_linked(table: str, schema: Schema) -> bool:
+    """Return whether a table is the parent or the child of a foreign key."""
+    return table in schema.tables and any(
+        table in (parent, child) for parent, keys in schema.references.items() for child, _ in keys
+    )
+
+
+def appended_table(statement: Statement, schema: Schema | None) -> str | None:
+    """Return the folded name of the table, if each row that a write counts gets the rowid after the largest."""
+    node, table = statement.tree, written_table(statement, schema)
+    if not isinstance(node, tree.Insert) or node.has_update or schema is None or table is None:
+        return None
+    if table.kind != "table" or table.without_rowid or table.rowid_column is not None:
+        return None
+    if node.columns is not None and any(map(table.is_rowid, node.columns.folded)):
+        return None
+    found, name = footprint(statement, schema), fold(table.name)
+    return None if found is None or name in found.rekeyed | found.deleted else name

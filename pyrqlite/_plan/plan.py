@@ -20,7 +20,7 @@ from pyrqlite._plan.columns import (
     shows_columns,
     with_long_reals,
 )
-from pyrqlite._plan.counts import Counts, plan_counts
+from pyrqlite._plan.counts import Counts, appended_table, plan_counts
 from pyrqlite._plan.definitions import used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
@@ -202,6 +202,11 @@ class WritePlan(Plan):
     def counts(self) -> Counts:
         """What its count says about `last_insert_rowid()`, `changes()` and `total_changes()`."""
         return plan_counts(self.statement, self.schema)
+
+    @cached_property
+    def appended_table(self) -> str | None:
+        """The table whose implicit rowids it counts up, if that is all it does to them."""
+        return appended_table(self.statement, self.schema)
 
     @cached_property
     def resolution(self) -> str:

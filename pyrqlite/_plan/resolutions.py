@@ -168,6 +168,17 @@ def _finds_one_row(write: tree.Write, table: Table) -> bool:
 # Constraints
 
 
+def names_primary_key(text: str, schema: Schema) -> bool:
+    """Return whether this is the error of a PRIMARY KEY. It has a code of its own, but the text of UNIQUE."""
+    kind, _, subject = fold(text).partition(" constraint failed: ")
+    name = subject.partition(".")[0]
+    table = schema.tables.get(name)
+    if kind != "unique" or table is None:
+        return False
+    key = {f"{name}.{fold(each.name)}" for each in table.columns if each.primary_key}
+    return key == set(subject.split(", "))
+
+
 def _declared_resolutions(text: str, table: Table) -> list[str]:
     """Return the ON CONFLICT of each constraint of the table that fails with this text; "" if it has none.
 

@@ -8,7 +8,13 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite import Connection, DatabaseError, NotSupportedError, SerializationError
+from pyrqlite import (
+    Connection,
+    DatabaseError,
+    IntegrityError,
+    NotSupportedError,
+    SerializationError,
+)
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
 from tests.transactions.clients import Connect, Counting, counting, query
@@ -168,3 +174,69 @@ def test_rowid_that_was_told_is_validated(
     other.execute(sql, ("b",))
     with pytest.raises(SerializationError):
         one.commit()
+
+
+def test_returning_that_nobody_reads(other: Connection) -> None:
+    other.execute("INSERT INTO user VALUES (40, 'ann', 0)")
+    other.executescript("INSERT INTO user VALUES (50, 'bob', 0), (60, 'cy', 0) RETURNING id")
+    assert query(other, "SELECT last_insert_rowid(), changes(), total_changes()") == [(60, 2, 3)]
+    with other.transaction(), other.pipeline():
+        other.execute("INSERT INTO doc VALUES (?, 1) RETURNING uuid, ?", ("a", 2))
+    assert query(other, "SELECT last_insert_rowid()") == [(1,)]
+
+
+def test_no_earlier_count_after_fail(other: Connection) -> None:
+    other.execute("INSERT INTO doc VALUES ('a', 1), ('b', 1)")
+    with pytest.raises(NotSupportedError, match="FAIL"):
+        other.execute("INSERT OR FAIL INTO doc VALUES ('c', 1), ('a', 1)")
+    with pytest.raises(NotSupportedError, match="not known"):
+        other.execute("SELECT changes()")
+
+
+def test_drop_of_a_lone_table_keeps_the_counts(other: Connection) -> None:
+    other.execute("INSERT INTO pair VALUES (1, 2)")
+    other.execute("DROP TABLE IF EXISTS missing")
+    other.executescript("DROP TABLE pair; DROP TABLE user")
+    assert query(other, "SELECT total_changes()") == [(1,)]
+
+
+def test_rowids_of_a_series_take_one_dry_run(one: Connection) -> None:
+    one.execute("INSERT INTO doc VALUES ('a', 1)")
+    one.execute("SELECT last_insert_rowid()")
+    cursors = [
+        one.execute("INSERT OR IGNORE INTO doc VALUES ('b', 1), ('a', 1), ('c', 1)"),
+        one.execute("INSERT INTO pair VALUES (1, 2)"),
+        one.execute("REPLACE INTO doc VALUES ('c', 2)"),
+    ]
+    transport = counting(one)
+    assert [cursor.lastrowid for cursor in cursors] == [3, None, 4]
+    assert transport.paths == []
+    assert query(one, "SELECT rowid FROM doc WHERE uuid = 'c'") == [(4,)]
+    one.execute("DELETE FROM doc WHERE uuid = 'c'")
+    one.execute("INSERT INTO doc VALUES ('d', 1)")
+    assert query(one, "SELECT last_insert_rowid()") == [(3,)]
+    one.commit()
+
+
+def test_upsert_that_updates_has_the_rowid_of_sqlite_after_the_commit(one: Connection) -> None:
+    one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
+    cursor = one.execute(UPSERT, (8, "ann"))
+    one.commit()
+    assert cursor.lastrowid == 7
+    assert query(one, "SELECT last_insert_rowid()") == [(7,)]
+
+
+@pytest.mark.parametrize(
+    ("row", "code"),
+    [
+        ("user VALUES (1, NULL, 0)", apsw.SQLITE_CONSTRAINT_PRIMARYKEY),
+        ("pair VALUES (1, 2)", apsw.SQLITE_CONSTRAINT_PRIMARYKEY),
+        ("user VALUES (NULL, 'ann', 0)", apsw.SQLITE_CONSTRAINT_UNIQUE),
+    ],
+)
+def test_code_of_a_duplicate(row: str, code: int, one: Connection) -> None:
+    one.execute(f"INSERT INTO {row}")
+    with pytest.raises(IntegrityError) as caught:
+        one.execute(f"INSERT INTO {row}")
+    assert caught.value.sqlite_errorcode == code
+    one.rollback()

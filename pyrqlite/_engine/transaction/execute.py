@@ -12,6 +12,7 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import refuse_sequence_read
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
+from pyrqlite._engine.transaction.rowids import count_up_rowid
 from pyrqlite._engine.transaction.transaction import Status, Transaction
 from pyrqlite._engine.transaction.write import write_in
 from pyrqlite._engine.violations import resolve_violation
@@ -118,6 +119,8 @@ def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome:
     outcome.infer_changes(counts, runs)
     outcome.infer_rowid(counts)
     transaction.history.writes[-1].rowid = outcome.pending_rowid
+    if outcome.pending_rowid is not None and counts is write.counts:
+        count_up_rowid(transaction.history.writes, write.appended_table, outcome.rowcount)
 
 
 def _note_told(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:

@@ -7,6 +7,7 @@ that only if the program asks.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.outcome import PendingRowid
@@ -58,6 +59,23 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     pending.resolve(None if rowid == NO_ROWID else rowid)
 
 
+def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
+    """Resolve the rowid of the last write, which appends `count` rows to a table, from that of the one before.
+
+    The commit validates the first of such a series. So a program that asks after each INSERT needs one dry run.
+    """
+    pending = writes[-1].rowid
+    if pending is None or table is None or count < 1:
+        return
+    pending.appended_table = table
+    for write in islice(reversed(writes), 1, None):
+        if write.changes_schema or not write.has_known_tables or table in write.access.written:
+            earlier = write.rowid
+            if earlier and earlier.appended_table == table and earlier.value is not None:
+                pending.resolve(earlier.value + count)
+            return
+
+
 def _last_row(results: Sequence[Result]) -> ObservedRows:
     return [tuple(results[-1].check().values[0])]
 
@@ -84,6 +102,7 @@ def note_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
                 pending.resolve(rowid)
             elif not pending.is_ambiguous:
                 pending.resolve(None)
-            elif before not in (None, rowid):
+            else:
+                pending.is_repeated = before in (None, rowid)
                 pending.resolve(rowid)
         before = rowid
