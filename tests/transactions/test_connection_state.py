@@ -240,3 +240,24 @@ def test_code_of_a_duplicate(row: str, code: int, one: Connection) -> None:
         one.execute(f"INSERT INTO {row}")
     assert caught.value.sqlite_errorcode == code
     one.rollback()
+
+
+@pytest.mark.parametrize("is_raced", [False, True])
+def test_total_changes_counts_triggers_as_in_sqlite3(
+    is_raced: bool, connect: Connect, other: Connection
+) -> None:
+    other.execute("CREATE TRIGGER touch AFTER INSERT ON doc BEGIN UPDATE user SET n = 1; END")
+    other.execute("INSERT INTO user VALUES (1, 'ann', 0), (2, 'bob', 0)")
+    connection = connect(isolation_level="DEFERRED")
+    connection.execute("INSERT INTO doc VALUES ('a', 1)")
+    assert query(connection, "SELECT last_insert_rowid(), total_changes()") == [(1, 3)]
+    connection.execute("INSERT INTO docs VALUES ('b', 1)")
+    assert query(connection, "SELECT total_changes()") == [(6,)]
+    if is_raced:
+        other.execute("INSERT INTO user VALUES (3, 'cy', 0)")
+        with pytest.raises(SerializationError):
+            connection.commit()
+        connection.rollback()
+    else:
+        other.execute("UPDATE user SET n = 2")
+        connection.commit()

@@ -156,8 +156,8 @@ class History:
         wanted = set(observations)
         steps: list[Step] = []
         for step in self.steps:
-            if isinstance(step, Write) and step.trial is not None and step.trial in wanted:
-                steps.append(step.trial)
+            if isinstance(step, Write):
+                steps += [trial for trial in step.trials if trial in wanted]
             if not isinstance(step, Observation) or step in wanted:
                 steps.append(step)
         return steps

@@ -18,7 +18,8 @@ from pyrqlite._plan.counts import NO_ROWID, set_rowid
 from pyrqlite._protocol.messages import Result
 from pyrqlite._transport.io import Flow
 
-_TRIAL = "_pyrqlite_trial"
+BEGIN_TRIAL = "SAVEPOINT _pyrqlite_trial"
+END_TRIAL = ("ROLLBACK TO _pyrqlite_trial", "RELEASE _pyrqlite_trial")
 
 
 def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
@@ -37,14 +38,8 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     transaction.check_usable()
     write = history.writes[place]
     after = [item for each in history.writes[:place] for item in each.items]
-    lead = [f"SAVEPOINT {_TRIAL}", *set_rowid()]
-    items = [
-        *lead,
-        *write.items,
-        f"ROLLBACK TO {_TRIAL}",
-        f"RELEASE {_TRIAL}",
-        "SELECT last_insert_rowid()",
-    ]
+    lead = [BEGIN_TRIAL, *set_rowid()]
+    items = [*lead, *write.items, *END_TRIAL, "SELECT last_insert_rowid()"]
     found = yield from dry_run(session, [*after, *items])
     transaction.check_usable()
     earlier, own = found.results[: len(after)], found.results[len(after) :]
@@ -53,7 +48,7 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
         raise error
     observation = write.observation(found.time, items, _last_row, own, follows_writes=True)
     observation.is_wide = True
-    write.trial = observation
+    write.trials += (observation,)
     history.observe(observation)
     [(rowid,)] = _last_row(own)
     pending.resolve(None if rowid == NO_ROWID else rowid)

@@ -172,8 +172,10 @@ class Write:
     told: Digest | None = None
     # The rowid that SQLite makes for it, if its outcome had none.
     rowid: PendingRowid | None = None
-    # What has found that rowid: it runs the write and undoes it, so a replay has it just before the write.
-    trial: Observation | None = None
+    # Its count with the rows of triggers and foreign keys, if that was measured.
+    total_changes: int | None = None
+    # What has found these two: each runs the write and undoes it, so a replay has it just before the write.
+    trials: tuple[Observation, ...] = ()
     # The count that the program was told; -1 if there is none.
     rowcount: int = -1
     # Its regions and its result can be relied on. Else the commit replays the transaction.

@@ -16,6 +16,7 @@ from pyrqlite._engine.transaction.keys import choose_keys
 from pyrqlite._engine.transaction.local_copy import access_in_copy
 from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
+from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.returning import makes_key, makes_rowid
@@ -264,7 +265,10 @@ def _run(
         return Outcome()
     count = len(write.items)
     asked = SCHEMA_QUERIES if write.changes_schema else ()
-    found = yield from transaction.run_after_writes([*write.items, *asked])
+    if needs_count(session, write, keyed.plan):
+        found = yield from run_and_count(transaction, write)
+    else:
+        found = yield from transaction.run_after_writes([*write.items, *asked])
     own, others = found.results[:count], found.results[count:]
     read = partial(_rows_of, read_results)
     observation = write.observation(found.time, write.items, read, own, follows_writes=True)
