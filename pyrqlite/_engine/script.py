@@ -57,19 +57,26 @@ def execute_script(session: Session, script: str, options: CallOptions) -> Flow[
     before it and what comes after it are applied separately.
     """
     yield from commit_open(session)
-    statements = [parse(text) for text in split(script)]
+    yield from _run(session, [parse(text) for text in split(script)], options)
+    return Outcome()
+
+
+def _run(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[None]:
     begin = _open_begin(statements)
     closed = statements[:begin]
-    _check_allowed(closed)
+    _check_allowed(statements[: begin + 1])
     for is_vacuum, part in groupby(closed, lambda statement: statement.verb == "VACUUM"):
         if is_vacuum:
             for statement in part:
                 yield from _vacuum(session, statement, options)
         else:
             yield from _apply(session, list(part), options)
-    for statement in statements[begin:]:
+    for done, statement in enumerate(statements[begin:], begin + 1):
         yield from execute(session, statement.text, None, options)
-    return Outcome()
+        if session.transaction is None:
+            # After a ROLLBACK, `execute` might begin a transaction that nobody commits.
+            yield from _run(session, statements[done:], options)
+            return
 
 
 def _open_begin(statements: Sequence[Statement]) -> int:
@@ -119,6 +126,8 @@ def _check_allowed(statements: Sequence[Statement]) -> None:
     for statement in statements:
         if statement.placeholders.count:
             raise ProgrammingError("a script takes no parameters: use execute() for each statement")
+        if statement.verb == "BEGIN" and in_transaction:
+            raise OperationalError("cannot start a transaction within a transaction")
         if statement.verb in ("BEGIN", "COMMIT", "END"):
             in_transaction = statement.verb == "BEGIN"
         elif statement.verb == "VACUUM" and in_transaction:

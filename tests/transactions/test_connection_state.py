@@ -261,3 +261,16 @@ def test_total_changes_counts_triggers_as_in_sqlite3(
     else:
         other.execute("UPDATE user SET n = 2")
         connection.commit()
+
+
+def test_script_applies_what_follows_its_rollback(one: Connection, other: Connection) -> None:
+    one.executescript(
+        "BEGIN; INSERT INTO pair VALUES (1, 1); ROLLBACK; INSERT INTO pair VALUES (2, 2)"
+    )
+    assert query(other, "SELECT * FROM pair") == [(2, 2)]
+
+
+def test_second_begin_of_a_script_commits_nothing(other: Connection) -> None:
+    with pytest.raises(DatabaseError, match="within a transaction"):
+        other.executescript("BEGIN; INSERT INTO pair VALUES (1, 1); BEGIN")
+    assert query(other, "SELECT * FROM pair") == []

@@ -117,8 +117,8 @@ class TestOneStatement:
                 None,
                 applied({"error": "UNIQUE constraint failed: t.id"}),
             )
-        assert caught.value.sqlite_errorname == "SQLITE_CONSTRAINT_UNIQUE"
-        assert caught.value.sqlite_errorcode == 2067
+        assert caught.value.sqlite_errorname == "SQLITE_CONSTRAINT_PRIMARYKEY"
+        assert caught.value.sqlite_errorcode == 1555
 
     @pytest.mark.parametrize("count", [0, 2])
     def test_other_numbers_of_results(self, count: int) -> None:
