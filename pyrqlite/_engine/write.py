@@ -35,7 +35,7 @@ from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._plan.regions import SCHEMA
+from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql.schema import Schema
@@ -171,9 +171,11 @@ def send_with_versions(
     time = session.database.schema_cache.time_of(schema)
     relies_on_schema = schema is not None and SCHEMA not in access.write_set
     observed = {SCHEMA: time} if relies_on_schema and not options.queue else {}
-    notes = checked_notes(
-        session, access.write_set, observed, access.inserted, waits=not options.queue
-    )
+    write_set, inserted = access.write_set, access.inserted
+    if options.queue and inserted is not None:
+        # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
+        write_set, inserted = write_set | {Region.unspecified_rows(inserted)}, None
+    notes = checked_notes(session, write_set, observed, inserted, waits=not options.queue)
     if options.queue:  # it is applied even if its notes fail
         notes.append(versions.note_everything_if_newer(time))
     return send_write(

@@ -191,3 +191,22 @@ def test_a_vacuum_of_one_node_keeps_the_fingerprint() -> None:
     expected = fingerprint(node.schema(), frozenset({"t"}))
     node.database.execute("VACUUM")
     assert not node.database.execute(f"SELECT {expected.differs}", expected.values).get
+
+
+@pytest.mark.parametrize(
+    ("insert", "queue"),
+    [
+        ("INSERT INTO u (name) VALUES ('taken')", True),
+        ("INSERT OR IGNORE INTO u (name) VALUES ('taken')", True),
+        ("INSERT OR IGNORE INTO u (name) VALUES ('taken')", False),
+        ("INSERT OR IGNORE INTO u (name) VALUES ('taken') RETURNING id", False),
+        ("INSERT INTO u (name) VALUES ('taken') ON CONFLICT DO NOTHING RETURNING id", False),
+    ],
+)
+def test_no_version_depends_on_the_rowid_of_an_earlier_request(
+    insert: str, queue: bool, other: Connection, shell: PlainClient
+) -> None:
+    """A node that has restarted has another one. It would refuse a commit that the others apply."""
+    run(shell, "INSERT INTO u (id, name) VALUES (77, 'taken')")
+    other.execute(insert, queue=queue, wait=queue)
+    assert query(other, "SELECT name FROM _pyrqlite_versions WHERE name = 'u:77'") == []
