@@ -54,6 +54,7 @@ def test_commits_and_conflicts(server: RunningServer, world: World, calls: list[
     del calls[:]
     with pytest.raises(pyrqlite.SerializationError):
         mine.commit()
+    mine.rollback()
     mine.execute("INSERT INTO t VALUES (3)")
     mine.execute("COMMIT")
     mine.close()

@@ -504,7 +504,6 @@ class TestPipeline:
             one.execute("INSERT INTO t(id) VALUES (1)")
             with pytest.raises(NotSupportedError):
                 one.commit()
-            one.rollback()
         one.commit()
         assert ids(other) == [1]
 
