@@ -52,6 +52,8 @@ class Outcome:
     changes: int | None = None
     # The count with the rows of triggers and foreign keys; None if it is not known.
     total_changes: int | None = None
+    # A local SQLite has told all of these, so nothing has to be inferred.
+    is_complete: bool = False
 
     def infer_changes(self, counts: Counts, runs: int) -> None:
         """Fill in `changes` and `total_changes` of a write, as far as they follow from `rowcount`."""

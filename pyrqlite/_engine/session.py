@@ -121,8 +121,10 @@ class Session:
     transaction: Transaction | None = None
     # How many pipeline blocks are open.
     pipelines: int = 0
-    # The last transaction had a conflict. The next one reads at the leader and predicts nothing.
+    # The last transaction had a conflict. The next one reads at the leader.
     has_conflicted: bool = False
+    # One of its writes failed at the commit. The next one asks the server, so that it gets the real error.
+    has_failed_write: bool = False
     # What other clients compete for. The next transaction locks it first.
     contended_names: frozenset[str] = frozenset()
     # The writes of interrupted calls, whose outcome has not been reported yet.

@@ -306,6 +306,9 @@ def _narrow_change(
         if rows is None:
             return None
         write_set = rows | {target.whole, *target.entered(cells, values)}
+        if isinstance(write, tree.Delete):
+            keys = (bucket(operand.value(values)) or 0 for operand in equality.operands)
+            write_set |= {*map(Partition.by_existence(target.name).region, keys)}
         return Access(rows | {target.unspecified}, write_set, wide.tables, wide.written)
 
     return narrow

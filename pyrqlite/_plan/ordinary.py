@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._plan.access import Access
-from pyrqlite._plan.clauses import names_in, uses_implicit_rowid
+from pyrqlite._plan.clauses import has_subquery, names_in, uses_implicit_rowid
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.pragma import shows_connection
-from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.schema import Schema, Table, reachable, written_table
+from pyrqlite._sql.statement import Statement
 
 # fmt: off
 _ORDINARY_NODES = frozenset({
@@ -55,6 +56,25 @@ def _is_ordinary_part(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
         case tree.From() | tree.Limit():
             return isinstance(root, tree.Query)  # a write would depend on the order of rows
     return type(node) in _ORDINARY_NODES
+
+
+def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
+    """Return the table of an INSERT whose result is certain but for new keys; None for other statements."""
+    insert, table = statement.tree, written_table(statement, schema)
+    if not isinstance(insert, tree.Insert) or table is None:
+        return None
+    definitions = [table.definition, *(trigger.definition for trigger in table.triggers)]
+    may_skip_rows = (
+        insert.resolution in ("IGNORE", "FAIL")
+        or any(each.where or not each.assignments for each in insert.upserts)
+        or table.resolves_conflicts
+        or any(trigger.ignores for trigger in table.triggers)
+        or any(isinstance(each, tree.Unknown) for each in definitions)
+    )
+    shows_other_rows = insert.returning and (
+        insert.upserts or has_subquery(insert) or uses_implicit_rowid(insert.returning, table)
+    )
+    return None if insert.query or may_skip_rows or shows_other_rows else table
 
 
 def is_volatile(root: tree.Node, schema: Schema | None, access: Access) -> bool:

@@ -31,11 +31,20 @@ from pyrqlite._plan.ordinary import (
     promises_order,
     shows_implicit_rowid,
     steady_table,
+    table_of_certain_rows,
 )
 from pyrqlite._plan.packed_read import PackedRead, columns_query
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.syntax import resolution
+from pyrqlite._plan.workspace.covers import NeedsServer
+from pyrqlite._plan.workspace.plan import (
+    Seed,
+    WorkspacePlan,
+    changed_columns,
+    plan_seed,
+    plan_workspace,
+)
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind
@@ -127,6 +136,16 @@ class Plan:
             return frozenset()
         return used_names(self.statement, self.schema, self.access.wide.written)
 
+    @cached_property
+    def workspace(self) -> WorkspacePlan | str:
+        """How it runs in the workspace of a transaction; or why it cannot."""
+        if self.schema is None or not self.access.wide.has_known_tables:
+            return "the driver cannot tell its tables"
+        try:
+            return plan_workspace(self.statement, self.schema, self.access.wide.written)
+        except NeedsServer as reason:
+            return str(reason)
+
     def access_for(self, rows: Sequence[Sequence[Value]], schema: Schema | None) -> Access:
         """Return the access for these rows of values, by its own schema or a later one."""
         current = self if schema is self.schema else self.of(self.statement, schema)
@@ -158,6 +177,13 @@ class ReadPlan(Plan):
     def repetition(self) -> Callable[[int, bool], str]:
         """`repetition(width, long_reals)` is a query for the same rows, whatever they contain by then."""
         return lru_cache(_MOST_FORMS)(partial(_repeat, self.statement))
+
+    @cached_property
+    def seed(self) -> Seed | None:
+        """What its rows can give to the workspace."""
+        return (
+            None if isinstance(self.workspace, str) else plan_seed(self.statement, self.workspace)
+        )
 
     @cached_property
     def is_ordered(self) -> bool:
@@ -212,6 +238,20 @@ class WritePlan(Plan):
     def resolution(self) -> str:
         """The word after INSERT OR, or UPDATE OR; empty if there is none."""
         return resolution(self.statement)
+
+    def changed_columns(self) -> dict[str, frozenset[str] | None]:
+        """Return the tables whose rows it may change, with the columns that it may set; None for all."""
+        if self.schema is None or self.statement.kind is not StatementKind.WRITE:
+            return {}
+        return changed_columns(self.statement.tree, self.schema, self.access.wide.written)
+
+    def is_certain(self, *, has_own_keys: bool) -> bool:
+        """Return whether it has the same result whenever it succeeds. The driver may have given its keys."""
+        insert = self.statement.tree
+        if self.schema is None or not isinstance(insert, tree.Insert):
+            return self.statement.kind is not StatementKind.WRITE
+        table = table_of_certain_rows(self.statement, self.schema)
+        return table is not None and (has_own_keys or insert.has_update or not table.rowid_column)
 
     @cached_property
     def copies_rows(self) -> bool:

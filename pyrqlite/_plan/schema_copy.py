@@ -86,12 +86,12 @@ class SchemaCopy:
         return len(self._stand_ins)
 
 
-def copy_schema(schema: Schema, encoding: str = "UTF-8") -> SchemaCopy:
+def copy_schema(schema: Schema, encoding: str = "UTF-8", cached_statements: int = 0) -> SchemaCopy:
     """Return a database with the schema's objects and no rows. It lacks the triggers of tracked tables."""
     import apsw
 
-    # An authorizer is only asked when a statement is compiled, so none may come from a cache.
-    connection = apsw.Connection(":memory:", statementcachesize=0)
+    # An authorizer is only asked when a statement is compiled, so by default none comes from a cache.
+    connection = apsw.Connection(":memory:", statementcachesize=cached_statements)
     # The SQL comes from the server. It must not reach the client's files.
     connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
     # As on the server, "x" is a text if there is no such column.

@@ -114,6 +114,8 @@ class ForeignKey:
     columns: tuple[str, ...]  # those that refer
     parent: str
     is_deferred: bool  # it is only enforced at the end of a transaction
+    parent_columns: tuple[str, ...] = ()  # none for its primary key
+    has_action: bool = True  # a change of the parent is refused at once, or changes the children
 
 
 @dataclass(frozen=True)
@@ -286,6 +288,8 @@ class Table:
                 on_column.get(key) or tuple(name.folded for name in key.columns),
                 key.parent.folded,
                 key.is_deferred,
+                tuple(name.folded for name in key.parent_columns),
+                has_action={key.on_delete, key.on_update} != {"NO ACTION"},
             )
             for key in self.definition.walk(tree.ForeignKey)
         ]
@@ -453,6 +457,12 @@ class Schema:
                 is_own = name.startswith(INTERNAL_PREFIX)
                 found.setdefault(fold(table), []).append(name if is_own else sql)
         return {table: sorted(texts) for table, texts in found.items()}
+
+    @cached_property
+    def user_objects(self) -> Mapping[str, Sequence[str]]:
+        """`texts_of` for all tables and views but those of SQLite and of the driver."""
+        own = (INTERNAL_PREFIX, "sqlite_")
+        return {name: texts for name, texts in self._texts.items() if not name.startswith(own)}
 
     def texts_of(self, name: str) -> Sequence[str]:
         """Return the SQL of a table or view (folded), its indexes and triggers; of the driver's own, the names."""

@@ -80,7 +80,7 @@ class Commit:
             each
             for each in history.observations
             if each.is_repeatable
-            and each.access.tables
+            and (each.indexed if each.is_local else each.access.tables)
             and not (each.follows_writes and each.seen_at > recently)
         ]
 

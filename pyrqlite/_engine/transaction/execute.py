@@ -116,9 +116,10 @@ def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome:
     counts = write.counts
     if transaction.history.changes_schema and write.schema is not transaction.schema:
         counts = WritePlan.of(write.statement, None).counts  # its schema lacks the DDL
-    outcome.total_changes = transaction.history.writes[-1].total_changes
-    outcome.infer_changes(counts, runs)
-    outcome.infer_rowid(counts)
+    if not outcome.is_complete:
+        outcome.total_changes = transaction.history.writes[-1].total_changes
+        outcome.infer_changes(counts, runs)
+        outcome.infer_rowid(counts)
     transaction.history.writes[-1].rowid = outcome.pending_rowid
     if outcome.pending_rowid is not None and counts is write.counts:
         count_up_rowid(transaction.history.writes, write.appended_table, outcome.rowcount)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import OwnKeys
-from pyrqlite._engine.transaction.prediction import OwnRows
 from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
     NODE_ERRORS,
@@ -19,6 +18,7 @@ from pyrqlite._engine.transaction.steps import (
     Step,
     Write,
 )
+from pyrqlite._engine.transaction.workspace.seeds import Seeds
 from pyrqlite._plan.access import ONLY_SCHEMA, Access
 from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
@@ -33,6 +33,9 @@ from pyrqlite.errors import (
     ProgrammingError,
     SerializationError,
 )
+
+if TYPE_CHECKING:
+    from pyrqlite._engine.transaction.workspace.workspace import Workspace
 
 # A connection that only reads may never commit. After so many statements only their read set is kept.
 _MOST_READ_ONLY_STEPS = 20_000
@@ -74,8 +77,12 @@ class History:
         self.changes_schema = False
         # A node that may lack a write has answered a read.
         self.has_read_follower = False
-        # The rows that are known to exist or not, for predictions.
-        self.own = OwnRows()
+        # One of `writes` is neither that nor a write of rows.
+        self.has_pragma = False
+        # What gives results without the server, from the first write on, and the rows of plain reads for it.
+        self.workspace: Workspace | None = None
+        self.seeds = Seeds()
+        self._local: dict[Observation, None] = {}  # the observations that it has made
         self.keys = OwnKeys()
         self._write_set: set[Region] = set()
         # The tables into which each run of the writes may store other values.
@@ -138,6 +145,8 @@ class History:
         if write.is_volatile or (write.is_dml and self.shows_volatile(write.access)):
             self._volatile_tables |= write.access.written - {write.steady_table}
         self._index_write(write)
+        if self.workspace is not None and not write.is_local:
+            self.workspace.mark_stale(write.changed())
 
     def shows_volatile(self, access: Access) -> bool:
         """Return whether a statement after the writes may see values that differ in each run."""
@@ -182,12 +191,17 @@ class History:
 
     def _compact(self) -> None:
         """Replace very many reads by their read set. A change in that is then a conflict, without a comparison."""
-        if len(self.steps) <= _MOST_READ_ONLY_STEPS or self.writes or self._tables_of_writes:
+        if (
+            len(self.steps) <= _MOST_READ_ONLY_STEPS
+            or self.writes
+            or self._tables_of_writes
+            or self.workspace
+        ):
             return
         self._compacted, self._readers = {**self.read_set.times}, {}
         names = [savepoint.name for savepoint in self.savepoints]
         self.steps, self.observations, self.savepoints = [], [], []
-        self.own, self._schemas = OwnRows(), {}
+        self._schemas = {}
         for name in names:
             self.savepoint(name)
 
@@ -201,8 +215,7 @@ class History:
         self.keys.add(write.key_changes, access.write_set)
         if access.inserted is not None:
             self._write_set.add(Region.unspecified_rows(access.inserted))
-        if SCHEMA not in access.write_set:  # a PRAGMA changes no rows, and DDL ends predictions
-            self.own.add(access.written, write.effect)
+        self.has_pragma |= not (write.is_dml or write.changes_schema)
 
     @property
     def items(self) -> list[Item]:
@@ -263,18 +276,57 @@ class History:
         self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
         self._index_reads(observation)
 
+    def attach(self, workspace: Workspace | None) -> None:
+        """Let a workspace follow the savepoints and writes from now on; None closes it."""
+        if self.workspace is not None:
+            self.workspace.close()
+        self.workspace = workspace
+
+    def observe_locally(self, observation: Observation, regions: Mapping[Region, int]) -> None:
+        """Have the commit validate more regions for a result of the workspace."""
+        if observation not in self._local:
+            self._local[observation] = None
+            self.observations.append(observation)
+        if regions:
+            self._began = self._began or monotonic()
+            earlier = [observation.time] if observation.indexed else []
+            observation.time = min([*earlier, *regions.values()])
+            self.read_set.rely_on(regions)
+            self._index_readers(observation, regions)
+
+    def forget_covers(self, time: int) -> None:
+        """Note that the workspace has fetched all its rows again, at this time."""
+        self.read_set.add({}, time)
+        self.read_set.watched.clear()
+        self.read_set.outdated.clear()
+        self.seeds = Seeds()
+
+    def renew_local_observations(self, time: int) -> None:
+        """Note that the workspace gives the same results with the rows of this time."""
+        now = monotonic()
+        for observation in self._local:
+            observation.time, observation.seen_at = time, now
+        for region in set[Region]().union(*(each.indexed for each in self._local)):
+            self._renew(region)
+
     def _index_reads(self, observation: Observation) -> None:
         own, time = observation.times, observation.time
-        regions = (EVERYTHING, *observation.reads)
+        regions = (
+            (*observation.indexed,) if observation.is_local else (EVERYTHING, *observation.reads)
+        )
         self.read_set.add(
             {each: time if own is None else own.get(each, time) for each in regions}, time
         )
+        self._index_readers(observation, regions)
+
+    def _index_readers(self, observation: Observation, regions: Iterable[Region]) -> None:
         observation.indexed.update(regions)
         for region in regions:
             self._readers.setdefault(region, {})[observation] = None
 
     def note_repeated(self, observations: Sequence[Observation]) -> None:
         """Bring the read set up to date with observations that were validated."""
+        self.seeds = Seeds()  # they may have more columns than were compared
         for observation in observations:
             self._index_reads(observation)  # it may have met other rows
         for region in set[Region]().union(*(each.indexed for each in observations)):
@@ -371,9 +423,20 @@ class History:
         statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
         return (
             not self._compacted
+            and self._fits_workspace(schema)
             and all(each.find_access(schema) == each.access for each in statements)
             and all(schema.defines_as(old, names) for old, names in self._schemas.items())
         )
+
+    def _fits_workspace(self, schema: Schema) -> bool:
+        """The workspace repeats its reads by its own schema, whose indexes also give the regions of covers."""
+        if self.workspace is None or not self._local:
+            return True
+        old = self.workspace.schema
+        names = self.used_names.intersection(old.views).union(
+            *(each.access.tables for each in self._local)
+        )
+        return all({*old.texts_of(name)} <= {*schema.texts_of(name)} for name in names)
 
     # Savepoints
 
@@ -382,6 +445,8 @@ class History:
         self.steps.append(SavepointStep("SAVEPOINT", name))
         lengths = len(self.steps), len(self.writes), len(self.observations)
         self.savepoints.append(Savepoint(fold(name), *lengths))
+        if self.workspace is not None:
+            self.workspace.savepoint()
 
     def has_savepoint(self, name: str) -> bool:
         """Return whether there is a savepoint of this name."""
@@ -390,6 +455,8 @@ class History:
     def release(self, name: str) -> None:
         """Remove a savepoint and those after it."""
         del self.savepoints[self._depth_of(name) :]
+        if self.workspace is not None:
+            self.workspace.release(len(self.savepoints))
         self.steps.append(SavepointStep("RELEASE", name))
         self._compact()
 
@@ -408,14 +475,20 @@ class History:
             self.steps.append(SavepointStep("ROLLBACK TO", name))
         else:
             del self.steps[savepoint.steps :], self.observations[savepoint.observations :]
-            self.read_set, self._readers = ReadSet(), {}
+            self.read_set.times.clear()
+            self._readers, self._local = (
+                {},
+                {each: None for each in self.observations if each.is_local},
+            )
             if self._compacted:
                 self.read_set.add(self._compacted, min(self._compacted.values()))
             for observation in self.observations:
                 self._index_reads(observation)
+        if self.workspace is not None:
+            self.workspace.rollback_to(len(self.savepoints) - 1)
         self._followed_writes = min(self._followed_writes, savepoint.writes)
         kept = self.writes[: savepoint.writes]
-        self.writes, self._write_set, self.own, self.changes_schema = [], set(), OwnRows(), False
+        self.writes, self._write_set, self.changes_schema = [], set(), False
         self.keys.forget_writes()
         for write in kept:
             self._index_write(write)
@@ -439,7 +512,7 @@ class History:
             if write.is_certain and write.result is not None:
                 self.observe(write.result)
         for observation in self.observations[savepoint.observations :]:
-            if observation.access.write_set and not observation.is_wide:
+            if observation.access.write_set and not (observation.is_wide or observation.is_local):
                 observation.is_wide = True
                 self._index_reads(observation)
 

@@ -1,13 +1,16 @@
 """Read inside a transaction.
 
 A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
-a dry run. The history records each result with the regions that it depends on. The commit validates them.
+the workspace, or else in a dry run. The history records each result with the regions that it depends on.
+The commit validates them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from pyrqlite._engine.dry_run import DryRun
 from pyrqlite._engine.prepare import Prepared
@@ -18,10 +21,14 @@ from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, ObservedRows
 from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.workspace.execute import read_locally
+from pyrqlite._engine.transaction.workspace.fetch import IN_PASSING, fetch_item, fetched_rows
+from pyrqlite._engine.transaction.workspace.workspace import check_version
 from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
 from pyrqlite._plan.packed_read import unpack_columns
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, Region
+from pyrqlite._plan.workspace.covers import Cover, NeedsServer
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.statement import Query
@@ -67,6 +74,12 @@ class _Read:
         self._is_serializable = self._history.isolation is Isolation.SERIALIZABLE
         # The commit validates it. FOR UPDATE prevents a lost update at READ COMMITTED too.
         self._is_observed = self._is_serializable or prepared.original.locks
+        # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
+        plan = prepared.completed
+        self._seed = plan.seed if self._is_serializable and isinstance(plan, ReadPlan) else None
+        self._cover: Cover | None = None
+        if self._seed is not None and self._seed.row is None:
+            self._cover = self._seed.scan.only_cover(prepared.given[0])
 
     def run(self, options: CallOptions) -> Flow[Outcome]:
         """Return its rows, and record them or its error."""
@@ -83,6 +96,9 @@ class _Read:
                 is_changed = True
                 self._is_observed |= validates_own_rows(self._history)
                 self._is_observed |= prepared.completed.shows_implicit_rowid
+                snapshot = Snapshot()
+                with suppress(NeedsServer):
+                    return (yield from self._in_workspace(options))
                 snapshot = Snapshot([versions.CLOCK, *self._key_items] if self._is_observed else ())
                 outcome = yield from read_rows(
                     session, self._query, partial(_after_writes, transaction), snapshot
@@ -95,8 +111,31 @@ class _Read:
                 self._history.add_error(observation, error)
             raise
         if self._is_observed:
-            self._record(outcome, snapshot, is_changed, options)
+            time = session.database.clock.read(snapshot.results[0])
+            keys = snapshot.results[1].values if self._key_items else ()
+            self._record(outcome, time, keys, snapshot.times, is_changed, options)
+            if not is_changed:
+                self._sow(outcome, snapshot, time)
         return outcome
+
+    def _in_workspace(self, options: CallOptions) -> Flow[Outcome]:
+        if self._key_items and self._prepared.original.locks and not self._is_serializable:
+            raise NeedsServer("it locks rows that it does not find by their keys")
+        outcome, time = yield from read_locally(self._transaction, self._prepared, self._access)
+        if self._is_observed and not self._is_serializable:
+            self._record(outcome, time, (), None, True, options)
+        return outcome
+
+    def _sow(self, outcome: Outcome, snapshot: Snapshot, time: int) -> None:
+        """Keep the rows for a later write."""
+        if (seed := self._seed) is None:
+            return
+        rows: Sequence[Sequence[Any]] = outcome.rows
+        if self._cover is not None and snapshot.answered:
+            with suppress(NeedsServer):
+                rows = fetched_rows(self._cover, snapshot.results[1 + len(self._key_items)])
+                seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
+        self._history.seeds.add(seed, self._prepared.given[0], rows, time)
 
     def _new_snapshot(self) -> Snapshot:
         """Return what is read together with the query: the clock, then the keys."""
@@ -108,7 +147,10 @@ class _Read:
             and self._transaction.lock.holder is None  # else it must see the last holder's writes
             and ANYTHING not in self._access.read_set
         )
-        items = [versions.CLOCK, *self._key_items] if needs_keys else ()
+        items = [versions.CLOCK, *self._key_items] if needs_keys else []
+        if self._seed is not None and self._cover is not None:
+            capabilities = self._session.database.capabilities
+            items.append(fetch_item(self._seed.scan.layout, self._cover, IN_PASSING, capabilities))
         return Snapshot(items, self._access if allows_local else None)
 
     def _without_writes(self, snapshot: Snapshot, options: CallOptions) -> Flow[Outcome | None]:
@@ -132,7 +174,13 @@ class _Read:
         return outcome
 
     def _record(
-        self, outcome: Outcome, snapshot: Snapshot, is_changed: bool, options: CallOptions
+        self,
+        outcome: Outcome,
+        time: int,
+        keys: Sequence[Any],
+        times: Mapping[str, int] | None,
+        is_changed: bool,
+        options: CallOptions,
     ) -> None:
         database, history, prepared = self._session.database, self._history, self._prepared
         long_reals = not database.capabilities.has_exact_json_reals
@@ -143,8 +191,8 @@ class _Read:
             prepared.original.text,
             self._find_access,
             self._access,
-            keys=snapshot.results[1].values if self._key_items else (),
-            time=database.clock.read(snapshot.results[0]),
+            keys=keys,
+            time=time,
             rows=outcome.rows,
             items=[*self._key_items, item(plan.repetition(width, long_reals), prepared.values)],
             read=partial(_repeated_rows, width),
@@ -155,13 +203,9 @@ class _Read:
             or (not options.freeze and bool(plan.calls.all))
             or (is_changed and history.shows_volatile(self._access)),
             is_partial=not (self._is_serializable or is_whole),
-            times=snapshot.times,
+            times=times,
         )
         history.add_read(observation)
-        if prepared.schema is not None and self._is_serializable:
-            history.own.note_rows(
-                prepared.original, prepared.given[0], prepared.schema, outcome.rows
-            )
 
 
 def _read_stored(
@@ -187,18 +231,7 @@ def _read_stored(
             if not options.read_kind.led:
                 transaction.history.note_follower_read()
             if snapshot.results and options.read_kind is RequestKind.READ:
-                _check_version(session, snapshot.results[0])
-
-
-def _check_version(session: Session, clock: Result) -> None:
-    """Let the cached schema expire if the leader has another version of it."""
-    cache = session.database.schema_cache
-    if (
-        clock.error is None
-        and cache.schema is not None
-        and clock.values[0][1] != cache.schema.version
-    ):
-        cache.expire()
+                check_version(session, snapshot.results[0])
 
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:

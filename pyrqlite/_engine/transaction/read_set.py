@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan.regions import EVERYTHING, Region
@@ -21,6 +21,9 @@ class ReadSet:
 
     def __init__(self) -> None:
         self.times: dict[Region, int] = {}
+        # The regions of fetched rows, of which the program may not have seen anything, and the newer ones.
+        self.watched: dict[Region, int] = {}
+        self.outdated: set[Region] = set()
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
         self._valid_until = 0  # no region has changed between its own time and this one
         self._last_read = 0
@@ -30,15 +33,33 @@ class ReadSet:
         """Whether all reads are known to hold at one moment."""
         return self._valid_until >= self._last_read
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether a probe would ask for nothing."""
+        return not (self.times or self.watched)
+
     def add(self, regions: Mapping[Region, int], time: int) -> None:
         """Add the regions of a read at this time. A region keeps the earliest of its versions."""
-        self._valid_until = min(self._valid_until, time) if self.times else time
+        self._valid_until = time if self.is_empty else min(self._valid_until, time)
         self._last_read = max(self._last_read, time)
+        self._note(self.times, regions)
+
+    def watch(self, regions: Iterable[Region], time: int) -> None:
+        """Have probes ask for the regions of rows that a read at this time has brought."""
+        self._note(self.watched, dict.fromkeys(regions, time))
+
+    def rely_on(self, regions: Mapping[Region, int]) -> None:
+        """Add the regions of watched rows, of which the program has now seen something."""
+        if not self.outdated.isdisjoint(regions):
+            self._valid_until = min(self._valid_until, *regions.values())
+        self._note(self.times, regions)
+
+    def _note(self, times: dict[Region, int], regions: Mapping[Region, int]) -> None:
         for region, version in regions.items():
-            if region not in self.times:
+            if region not in times:
                 first, last = region.partition_range
                 self._partitions[first] = last
-            self.times[region] = min(version, self.times.get(region, version))
+            times[region] = min(version, times.get(region, version))
 
     def renew(self, region: Region, time: int) -> None:
         """Note that all reads of a region have been repeated at this time."""
@@ -47,8 +68,8 @@ class ReadSet:
     def probe(self) -> Item:
         """Return the query for what has changed since the set was last confirmed."""
         ranges = self._partitions
-        if len(self.times) <= _MOST_LISTED:
-            ranges = {str(region): region for region in self.times}
+        if max(len(self.times), len(self.watched)) <= _MOST_LISTED:
+            ranges = {str(region): region for region in (*self.times, *self.watched)}
         return versions.changed_since(self._valid_until, ranges)
 
     def confirm(self, result: Result, time: int) -> list[Region]:
@@ -56,7 +77,9 @@ class ReadSet:
         if result.error is not None:  # there is no version table yet
             return []
         if time < self._last_read:  # a restore, or a node that lags
+            self.outdated.add(EVERYTHING)
             return [EVERYTHING]
+        self.outdated.update(name for name, n in result.values if n > self.watched.get(name, n))
         newer = [Region(name) for name, n in result.values if n > self.times.get(name, n)]
         if not newer:
             self._valid_until = max(self._valid_until, time)

@@ -20,10 +20,10 @@ def repeat(session: Session, history: History, due: Sequence[Observation]) -> Fl
     """
     yield from _repeat_errors(session, history, due)
     plain = [each for each in due if not (each.is_error or each.follows_writes)]
-    later = [each for each in due if each.follows_writes and not each.is_error]
+    later = [each for each in due if each.follows_writes and not (each.is_error or each.is_local)]
     if later:
         yield from _run(session, history, [*plain, *history.steps_until(later)], due)
-    elif plain:
+    elif plain or any(each.is_local for each in due):
         yield from _run(session, history, plain, due, is_query=True)
 
 
@@ -62,13 +62,17 @@ def _run(
 ) -> Flow[int]:
     """Send steps in one request, compare their results, and return its time."""
     items: list[Item] = [history.read_set.probe(), *(item for step in steps for item in step.items)]
+    # The rows of the workspace are fetched before the writes, in the same snapshot.
+    workspace = history.workspace if any(each.is_local for each in due) else None
+    fetches = [] if workspace is None else workspace.refetch()
+    items[1:1] = fetches
     results: Sequence[Result]
     if is_query:
         clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
         time = session.database.clock.read(clock)
     else:
         time, results = yield from dry_run(session, items)
-    wanted, place = set(due), 1
+    wanted, place = set(due), 1 + len(fetches)
     for step in steps:
         own = results[place : place + len(step.items)]
         place += len(step.items)
@@ -80,6 +84,8 @@ def _run(
                 step.result.revalidate(time, own)
         else:
             own[0].check()
-    history.note_repeated(due)
+    if workspace is not None:
+        yield from workspace.revalidate(results[1 : 1 + len(fetches)], time)
+    history.note_repeated([each for each in due if not each.is_local])
     history.read_set.confirm(results[0], time)
     return time

@@ -11,7 +11,6 @@ from time import monotonic
 from typing import Any, Literal, NamedTuple
 
 from pyrqlite._engine.outcome import PendingRowid
-from pyrqlite._engine.transaction.prediction import Effect
 from pyrqlite._plan.access import Access, FindAccess
 from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
 from pyrqlite._plan.regions import EVERYTHING, Region
@@ -92,6 +91,8 @@ class Observation:
     times: Mapping[str, int] | None = None
     # The write set of the transaction, if the statement ran without its writes.
     skipped: Set[Region] = frozenset()
+    # The workspace has given the result, and repeats it. Its regions are those of covers, in `indexed`.
+    is_local: bool = False
     told: Digest = field(init=False)
     # The regions under which the history lists it: all that it has ever depended on.
     indexed: set[Region] = field(default_factory=set)
@@ -100,6 +101,25 @@ class Observation:
 
     def __post_init__(self, rows: ObservedRows, is_ordered: bool) -> None:
         self.told = Digest.of(rows, is_ordered, "sqlite_master" in self.access.tables)
+
+    @classmethod
+    def local(
+        cls, statement: str, find_access: FindAccess, access: Access, *, is_ordered: bool
+    ) -> Observation:
+        """Return the observation for a result of the workspace. It has no regions yet."""
+        return cls(
+            statement,
+            find_access,
+            access,
+            (),
+            0,
+            (),
+            (),
+            lambda _: (),
+            True,
+            is_ordered,
+            is_local=True,
+        )
 
     @property
     def is_repeatable(self) -> bool:
@@ -124,14 +144,14 @@ class Observation:
         if self.access.keys is not None and not self.is_wide:
             before, self.keys = self.reads, results[0].check().values
             if not self.skipped.isdisjoint(self.reads - before):
-                raise _conflict(
+                raise conflict(
                     self.statement, self.reads
                 )  # now it meets a row that the transaction has changed
 
     def check(self, results: Sequence[Result]) -> None:
         """Raise SerializationError if the results of `items` differ."""
         if len(results) < len(self.items) or not self._is_same(results):
-            raise _conflict(self.statement, self.reads)
+            raise conflict(self.statement, self.reads)
         self.seen_at = monotonic()
 
     def _is_same(self, results: Sequence[Result]) -> bool:
@@ -155,8 +175,9 @@ class Write:
     # The program knows its result. In a pipeline it does not.
     is_observed: bool
     changes_schema: bool = False
-    # The keys that it adds and deletes, if they are known.
-    effect: Effect | None = None
+    # The workspace has run it. If not, it has to know the tables and columns that are `changed()`.
+    is_local: bool = False
+    changed: Callable[[], Mapping[str, frozenset[str] | None]] = dict
     # The column, as table.column, that the driver has given values to.
     own_key: str = ""
     key_changes: KeyChanges = ANY_KEYS
@@ -221,7 +242,7 @@ class Write:
             if self.result.is_repeatable:
                 self.result.check(results)
         elif len(results) == 1 and self.rowcount not in (-1, results[0].rows_affected):
-            raise _conflict(self.statement, self.access.read_set)
+            raise conflict(self.statement, self.access.read_set)
 
     def failure(self, text: str, schemas: Set[Schema] = frozenset()) -> Exception:
         """Return the error to raise if the write fails with this text, after it has succeeded in a dry run."""
@@ -233,18 +254,19 @@ class Write:
                 error = trigger_error(text)
             error.args = (f"{error} (in a pipeline: {self.statement})",)
             return error
-        conflict = SerializationError(
+        lost = SerializationError(
             "another client has written something meanwhile that this write of the transaction conflicts with: "
             f"run the transaction again. The statement: {self.statement}",
             self.statement,
             self.access.write_set,
         )
         if not self.own_key or not text.endswith(f": {self.own_key}"):
-            conflict.sqlite_errorname = error.sqlite_errorname
-        return conflict
+            lost.sqlite_errorname = error.sqlite_errorname
+        return lost
 
 
-def _conflict(statement: str, regions: frozenset[Region]) -> SerializationError:
+def conflict(statement: str, regions: frozenset[Region]) -> SerializationError:
+    """Return the error for a statement whose result has changed."""
     return SerializationError(
         "another client has changed what this transaction has read: run the transaction again. "
         f"The statement: {statement}",

@@ -23,7 +23,9 @@ from pyrqlite._engine.transaction.lock_queue import named_lock
 from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Write
+from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.regions import Region
+from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.io import Flow, Interrupted
@@ -171,12 +173,12 @@ class Transaction:
             self.discard()
             self.conflicts = commit.conflicts or int(is_lost)
             note_commit(self.conflicts)
-        self._session.has_conflicted = False
+        self._session.has_conflicted = self._session.has_failed_write = False
 
     def _note_conflict(self, error: SerializationError) -> None:
         """Let the next transaction read at the leader, and lock what this one had a conflict about."""
         session = self._session
-        session.has_conflicted = True
+        session.has_conflicted, session.has_failed_write = True, error.sqlite_errorname is not None
         # Every reader of a table depends on its unspecified rows. Clients that use other rows need not wait.
         session.contended_names = frozenset(
             name for name in error.names if not Region(name).is_unspecified_rows
@@ -198,6 +200,7 @@ class Transaction:
         """End the transaction, and learn nothing from it for the next one."""
         self._status = Status.ENDED
         self.lock.abandon()
+        self.history.attach(None)
         if self._session.transaction is self:
             self._session.transaction = None
 
@@ -266,7 +269,11 @@ class Transaction:
     def probes(self) -> list[Item]:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
         read_set = self.history.read_set
-        return [read_set.probe()] if read_set.times and self.shows_one_state() else []
+        return (
+            [read_set.probe()]
+            if read_set.watched or (read_set.times and self.shows_one_state())
+            else []
+        )
 
     def confirm(self, results: Sequence[Result], time: int) -> None:
         """Take the results of `probes`, from a snapshot of this time."""
@@ -297,6 +304,19 @@ class Transaction:
         self.history.add_write(write)
         if write.changes_schema:
             self.schema = write.schema_after
+
+    def workspace(self, schema: Schema | None) -> Workspace:
+        """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
+        self.check_usable()
+        if schema is None or self.history.changes_schema:
+            raise NeedsServer("the transaction has changed the schema, or may not read it")
+        if self._session.has_failed_write:
+            raise NeedsServer("a write of the last transaction has failed at its commit")
+        if (workspace := self.history.workspace) is None:
+            workspace = Workspace(self._session, self.history, schema)
+            self.history.attach(workspace)
+        workspace.check_schema(schema)
+        return workspace
 
     def run_after_writes(self, items: Sequence[Item]) -> Flow[DryRun]:
         """Return the results of `items` in a dry run after the writes so far.

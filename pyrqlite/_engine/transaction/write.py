@@ -1,8 +1,9 @@
-"""Add writes to a transaction. Their results are predicted, or come from a dry run; the commit applies them."""
+"""Add writes to a transaction. Their results come from the workspace or a dry run; the commit applies them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -10,16 +11,16 @@ from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
-from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query
-from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import choose_keys
 from pyrqlite._engine.transaction.local_copy import access_in_copy
-from pyrqlite._engine.transaction.prediction import effect_of, is_certain, predict, predict_many
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
 from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.workspace.execute import write_locally
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.returning import makes_key, makes_rowid
+from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
@@ -69,7 +70,7 @@ def _attempt(
     keyed: KeyedRows,
     options: CallOptions,
 ) -> Flow[Outcome]:
-    """Add a write by the cheapest way to its result: the local copy, a prediction, or a dry run."""
+    """Add a write by the cheapest way to its result: the local copy, the workspace, or a dry run."""
     statement, schema = keyed.plan.statement, keyed.plan.schema
     prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
     if prepared.is_single and not (session.is_pipelined or session.has_conflicted):
@@ -90,26 +91,15 @@ def _attempt(
         is_ordinary=original.is_ordinary,
         is_volatile=prepared.completed.is_volatile or not options.freeze,
         steady_table=original.steady_table if options.freeze else None,
-        # Of many rows no key is shown, so it does not matter who makes them.
-        is_certain=is_certain(
-            statement, schema, has_own_keys=bool(keyed.keys) or not prepared.is_single
-        ),
+        changed=keyed.plan.changed_columns,
     )
-    if (
-        write.is_observed
-        and write.has_known_tables
-        and not (session.has_conflicted or transaction.history.changes_schema)
-    ):
-        if prepared.is_single:
-            outcome = yield from _predict_write(
-                session, transaction, write, prepared, bool(keyed.keys)
-            )
-        else:
-            outcome = yield from _predict_bulk_insert(
-                session, transaction, write, prepared, options, keyed.keys
-            )
-        if outcome is not None:
-            return outcome
+    if write.is_observed and write.is_dml:
+        with suppress(NeedsServer):
+            return (yield from write_locally(session, transaction, write, prepared, options, keyed))
+    # Of many rows no key is shown, so it does not matter who makes them.
+    write.is_certain = keyed.plan.is_certain(
+        has_own_keys=bool(keyed.keys) or not prepared.is_single
+    )
     return (yield from _run_write(session, transaction, write, prepared, options, keyed))
 
 
@@ -146,77 +136,6 @@ def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared)
     return batch.outcome([result])
 
 
-# Predictions
-
-
-def _predict_write(
-    session: Session, transaction: Transaction, write: Write, prepared: Prepared, is_reserved: bool
-) -> Flow[Outcome | None]:
-    """Add a write with its predicted result; None if it cannot be predicted."""
-    statement, schema = prepared.statement, prepared.schema
-    if schema is None or statement.kind is not StatementKind.WRITE:
-        return None
-    prediction = predict(
-        statement,
-        prepared.values,
-        schema,
-        transaction.history.own,
-        is_reserved=is_reserved,
-        is_changed=transaction.history.has_changed(write.access.read_set),
-    )
-    if prediction is None:
-        return None
-    count = prediction.rows
-    if prediction.query is not None:
-        answer = yield from send_query(
-            session, [versions.CLOCK, prediction.query, *transaction.probes()]
-        )
-        result = answer.results[1]
-        if result.error is not None or result.values[0][1]:
-            return None
-        count = result.values[0][0]
-        time = session.database.clock.read(answer.results[0])
-        transaction.confirm(answer.results[2:], time)
-        transaction.history.observe(
-            write.observation(time, [prediction.query], _answer_of, [result])
-        )
-    write.items = [item(statement.without_returning, prepared.values)]  # its rows are known
-    write.effect = prediction.effect
-    transaction.add(write)
-    keys = prediction.effect.keys if prediction.effect is not None else ()
-    outcome = Outcome(rowcount=count, lastrowid=keys[-1] if keys else None)
-    if prediction.returned is not None:
-        packed = WritePlan.of(statement, schema).returning
-        outcome.columns, outcome.rows = list(packed.columns), prediction.returned
-    return outcome
-
-
-def _predict_bulk_insert(
-    session: Session,
-    transaction: Transaction,
-    write: Write,
-    prepared: Prepared,
-    options: CallOptions,
-    keys: range | None,
-) -> Flow[Outcome | None]:
-    """Add an INSERT of many rows with reserved keys; None if the table may refuse one of them."""
-    if keys is None or prepared.schema is None:
-        return None
-    write.effect = predict_many(
-        prepared.frozen, prepared.rows, prepared.schema, transaction.history.own, keys
-    )
-    if write.effect is None:
-        return None
-    write.items = (yield from make_batch(session, prepared, options)).items
-    transaction.add(write)
-    outcome = Outcome(rowcount=len(keys))
-    return outcome
-
-
-def _answer_of(results: Sequence[Result]) -> ObservedRows:
-    return [tuple(results[-1].check().values[0])]
-
-
 # Dry runs
 
 
@@ -242,10 +161,6 @@ def _run_write(
         return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
     outcome = yield from _run(session, transaction, write, read_result, keyed)
-    keys: Sequence[int] = () if outcome.lastrowid is None else (outcome.lastrowid,)
-    if keyed.keys is not None:
-        keys = keyed.keys
-    write.effect = effect_of(statement, schema, keys)
     transaction.add(write)
     return outcome
 

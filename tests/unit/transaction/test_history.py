@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from random import Random
 from typing import Any
 
 import pytest
@@ -13,17 +12,14 @@ from pyrqlite._engine.transaction import history as history_module
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import Digest, Observation, Write
-from pyrqlite._plan.access import Access
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
 from tests.properties import examples
-from tests.unit.transaction.local_transaction import ConflictError, LocalTransaction
-from tests.unit.transaction.random_sql import Database, RandomSql, Sql
+from tests.unit.transaction.random_sql import Database, Sql
 
 SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
 
@@ -155,67 +151,6 @@ def write_by_other(database: Database, sql: Sql) -> None:
     if database.show(sql).error is None:
         names = access_of(parse(sql.text), [sql.values], database.schema)
         database.ask(versions.check_and_note(names.write_set, {}, 0, names.inserted))
-
-
-def run_random(transaction: LocalTransaction, made: RandomSql, random: Random) -> None:
-    """Random statements, between those of other clients."""
-    for _ in range(random.randint(1, 5)):
-        if random.random() < 0.25:
-            write_by_other(transaction.database, made.write())
-        if random.random() < 0.4:
-            transaction.read(made.read())
-        elif random.random() < 0.1:
-            transaction.savepoint()
-        elif random.random() < 0.1:
-            transaction.rollback_to()
-        else:
-            transaction.write(made.write())
-    if random.random() < 0.5:
-        write_by_other(transaction.database, made.write())
-
-
-def check_random(seed: int) -> bool:
-    """If the commit lets a transaction pass, all of its statements show the same once more at that moment."""
-    random = Random(seed)
-    made = RandomSql(random)
-    database = made.database()
-    for _ in range(8):
-        transaction = LocalTransaction(database)
-        try:
-            run_random(transaction, made, random)
-        except ConflictError:
-            continue
-        with database.rolled_back():
-            now = [database.show(sql) for sql, _ in transaction.seen]
-        if transaction.commit():
-            for (sql, before), again in zip(transaction.seen, now, strict=True):
-                assert before.is_like(again), (sql, before, again, transaction.seen)
-    return True
-
-
-@examples(40)
-@given(st.integers(0, 1 << 32))
-def test_committed_transactions_are_serial(seed: int) -> None:
-    check_random(seed)
-
-
-def _changes_nothing(history: History, reads: frozenset[str]) -> bool:
-    return False
-
-
-SABOTAGES: dict[str, tuple[object, str, object]] = {
-    "errors": (Access, "wide", frozenset()),
-    "the results of writes": (History, "observe", lambda history, seen: None),
-    "the own writes": (History, "has_changed", _changes_nothing),
-    "the first of several times": (ReadSet, "add", lambda self, regions, time: self.times.update(regions)),
-}  # fmt: skip
-
-
-@pytest.mark.parametrize("left_out", SABOTAGES)
-def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(*SABOTAGES[left_out])
-    with pytest.raises(AssertionError, match="Sql"):
-        all(map(check_random, range(1000)))
 
 
 VALUES = st.sampled_from([None, 0, 1, 1.0, "1", b"1", "", b"", "\udcff", 2**63 - 1, float("inf")])

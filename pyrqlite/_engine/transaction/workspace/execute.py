@@ -1,0 +1,123 @@
+"""Run a prepared statement in the workspace, and turn its result into an outcome."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from pyrqlite._engine.batch import make_batch
+from pyrqlite._engine.key_reservation import KeyedRows, check_key_taken
+from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.prepare import Prepared
+from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.steps import Observation, Write
+from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.workspace.workspace import Run, Workspace
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.workspace.covers import NeedsServer
+from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.messages import item
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import SerializationError
+
+if TYPE_CHECKING:
+    from pyrqlite._engine.transaction.workspace.sandbox import Attempt
+
+# For more rows of `executemany`, one dry run is faster than a look at each.
+_MOST_RUNS = 2000
+
+
+def read_locally(
+    transaction: Transaction, prepared: Prepared, access: Access
+) -> Flow[tuple[Outcome, int]]:
+    """Return the rows of a query after the transaction's writes, and their time. Raises NeedsServer.
+
+    At READ COMMITTED the caller decides what is validated.
+    """
+    workspace, plan = _enter(transaction, prepared)
+    is_serializable = transaction.history.isolation is Isolation.SERIALIZABLE
+    observation = _observation(prepared, access) if is_serializable else None
+    # Who has waited for a lock has to see what its last holder has written.
+    is_current = prepared.original.locks or not is_serializable
+    attempt = yield from _run(
+        transaction, workspace, Run(plan, prepared.rows, observation), is_current
+    )
+    return Outcome(attempt.columns, attempt.rows, len(attempt.rows)), workspace.time or 0
+
+
+def write_locally(
+    session: Session,
+    transaction: Transaction,
+    write: Write,
+    prepared: Prepared,
+    options: CallOptions,
+    keyed: KeyedRows,
+) -> Flow[Outcome]:
+    """Add a write with its result in the workspace. Raises NeedsServer, and the write's own error."""
+    workspace, plan = _enter(transaction, prepared)
+    run = Run(plan, prepared.rows, _observation(prepared, write.access), keyed.keys or range(0))
+    is_certain = bool(keyed.keys) and plan.accepts_all(prepared.rows)
+    if len(prepared.rows) > _MOST_RUNS and not is_certain:
+        raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
+    if prepared.is_single:  # the commit need not return the rows again
+        write.items = [item(prepared.statement.without_returning, prepared.values)]
+    else:
+        write.items = (yield from make_batch(session, prepared, options)).items
+    if is_certain:
+        workspace.put_off(run)
+        count, changes = len(run.reserved), len(plan.plain_rows)
+        outcome = Outcome(None, (), count, run.reserved[-1], None, changes, count, is_complete=True)
+    else:
+        is_current = transaction.history.isolation is not Isolation.SERIALIZABLE
+        attempt = yield from _run(
+            transaction, workspace, run, is_current and plan.shows is Shows.ROWS
+        )
+        if attempt.error is not None:
+            error = statement_error(str(attempt.error))
+            check_key_taken(keyed, error)
+            raise error
+        outcome = _outcome_of_write(attempt)
+    write.is_local = write.is_ordinary = True
+    transaction.add(write)
+    return outcome
+
+
+def _enter(transaction: Transaction, prepared: Prepared) -> tuple[Workspace, WorkspacePlan]:
+    workspace = transaction.workspace(prepared.schema)
+    plan = prepared.completed.of(prepared.frozen, workspace.schema).workspace
+    if isinstance(plan, str):
+        raise NeedsServer(plan)
+    return workspace, plan
+
+
+def _run(
+    transaction: Transaction, workspace: Workspace, run: Run, is_current: bool
+) -> Flow[Attempt]:
+    try:
+        return (yield from workspace.run(run, is_current=is_current))
+    except SerializationError as error:
+        yield from transaction.abort(error)
+        raise
+
+
+def _observation(prepared: Prepared, access: Access) -> Observation:
+    plan = prepared.completed
+    is_ordered = isinstance(plan, ReadPlan) and plan.is_ordered
+    find_access = partial(plan.access_for, prepared.given)
+    return Observation.local(prepared.original.text, find_access, access, is_ordered=is_ordered)
+
+
+def _outcome_of_write(attempt: Attempt) -> Outcome:
+    return Outcome(
+        attempt.columns or None,
+        attempt.rows,
+        attempt.count,
+        lastrowid=attempt.rowid,
+        pending_rowid=PendingRowid() if attempt.has_implicit_rowid else None,
+        changes=attempt.changes,
+        total_changes=attempt.total_changes if attempt.plan.counts_all else None,
+        is_complete=True,
+    )

@@ -1,0 +1,409 @@
+"""A private SQLite with the server's schema and a part of its rows. It sends nothing.
+
+Its invariant: for each cover that it holds, it has exactly the rows that the server would have after the
+transaction's writes. A statement that looks only at such covers has the server's result.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import product
+from math import prod
+from typing import Any, NamedTuple
+
+import apsw
+
+from pyrqlite._plan.schema_copy import copy_schema
+from pyrqlite._plan.workspace import alike, hooks
+from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer, Row, SandboxLost
+from pyrqlite._plan.workspace.plan import Layouts, WorkspacePlan
+from pyrqlite._plan.workspace.scans import Link, Scan
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import Schema
+from pyrqlite.types import Value
+
+# A scan by more values would be a larger request than a dry run.
+_MOST_COVERS = 2000
+# A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
+_MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
+_NO_ROWID = -(2**63)
+
+
+@dataclass(slots=True)
+class Attempt:
+    """One run of a statement. If covers are `missing`, it was undone, and the other fields mean nothing."""
+
+    plan: WorkspacePlan
+    reserved: range  # keys of its target that no row has
+    missing: dict[Cover, None] = field(default_factory=dict)  # an ordered set
+    columns: list[tuple[str, str]] = field(default_factory=list)  # names and declared types
+    rows: list[tuple[Any, ...]] = field(default_factory=list)
+    count: int = 0  # of changed rows, in all runs
+    changes: int = 0  # the same, in the last run
+    total_changes: int = 0  # with those of triggers and foreign keys
+    rowid: int | None = None  # of the last row that it has inserted, if that is a column
+    has_implicit_rowid: bool = False  # if it is not: the commit makes it
+    error: apsw.ConstraintError | None = None
+    read: set[str] = field(
+        default_factory=set
+    )  # tables whose rows may be in what it shows or writes
+    checked: set[str] = field(default_factory=set)  # tables that could only make it fail
+    refusal: str = ""  # why the server has to run it
+    with_automatic_keys: set[str] = field(default_factory=set)  # tables in which SQLite made a key
+    new_rowids: list[tuple[str, int]] = field(
+        default_factory=list
+    )  # implicit ones, with their tables
+    ticks: int = 0
+
+    @property
+    def told(self) -> Sequence[tuple[Any, ...]]:
+        """All that the program learns, in the form of rows."""
+        if self.error is not None:
+            return [(str(self.error),)]
+        if self.plan.target is None:
+            return self.rows
+        total = self.total_changes if self.plan.counts_all else None
+        return [(self.count, self.changes, total, self.rowid, self.has_implicit_rowid), *self.rows]
+
+
+class _Savepoint(NamedTuple):
+    """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, and the hooks."""
+
+    held: int
+    loaded: int
+    hooked: int
+    stale: Mapping[str, frozenset[str] | None]
+
+
+class Sandbox:
+    """The SQLite of one transaction at a time. It is always inside a transaction, which is never committed."""
+
+    def __init__(self, schema: Schema, layouts: Layouts, encoding: str) -> None:
+        copy = copy_schema(schema, encoding, cached_statements=200)
+        self._sqlite, self._layouts = copy.connection, layouts
+        self._enforces_foreign_keys = schema.enforces_foreign_keys
+        self._hooks = hooks.Hooks(schema, layouts.__getitem__)
+        self._attempt: Attempt | None = None
+        # These dicts keep their order, so that a savepoint is a length.
+        self._held: dict[Cover, None] = {}
+        self._loaded: dict[
+            tuple[Value, ...], None
+        ] = {}  # a row is loaded once: it may have been deleted since
+        self._hooked: dict[
+            str, list[str]
+        ] = {}  # the tables that are prepared for writes, with the DDL for it
+        self._lasting_hooks = 0  # how many of them were made outside of a transaction
+        # The columns of the covers of each table, to find a wider one.
+        self._shapes: dict[str, set[tuple[str, ...]]] = {}
+        # Tables that only the server has written, with the columns that it has set; None for new rows.
+        self._stale: Mapping[str, frozenset[str] | None] = {}
+        self._incomplete = dict.fromkeys(fold(each.table) for each in copy.missing)
+        self._savepoints: list[_Savepoint] = []
+        self._define_functions()
+        self.reset()
+
+    def _define_functions(self) -> None:
+        # With a strong reference, only the garbage collector could free a sandbox.
+        own, define = weakref.proxy(self), self._sqlite.create_scalar_function
+        known: Any = self._sqlite.execute(
+            "SELECT name, narg FROM pragma_function_list WHERE builtin"
+        )
+        for name, count in known.fetchall():
+            if name not in alike.FUNCTIONS:  # it may be in a CHECK or a DEFAULT
+                refuse = partial(Sandbox._refuse, own, f"its table uses {name}()")
+                define(name, refuse, max(count, -1), deterministic=True)
+        define(hooks.NEED, partial(Sandbox._on_hook, own))
+        define(hooks.REFUSE, partial(Sandbox._refuse, own))
+        define(hooks.AUTOMATIC_KEY, partial(Sandbox._on_automatic_key, own))
+        define(hooks.NEW_ROWID, partial(Sandbox._on_new_rowid, own))
+        define(hooks.MAY_REPLACE, lambda *_: bool(own._attempt and own._attempt.plan.may_replace))
+        self._sqlite.set_progress_handler(partial(Sandbox._on_tick, own), _INSTRUCTIONS_PER_TICK)
+
+    def reset(self) -> None:
+        """Forget all rows. The hooks stay for the next transaction."""
+        if self._sqlite.in_transaction:
+            self._sqlite.execute("ROLLBACK")
+        for statements in [*self._hooked.values()][self._lasting_hooks :]:
+            self._sqlite.execute(";".join(statements))
+        self._lasting_hooks = len(self._hooked)
+        self._held, self._loaded, self._shapes, self._savepoints = {}, {}, {}, []
+        self._stale = self._incomplete
+        self._sqlite.execute("BEGIN")
+
+    # Statements
+
+    def run(self, plan: WorkspacePlan, rows: Sequence[Row], reserved: range = range(0)) -> Attempt:
+        """Run a statement once for each row of values: all or nothing. Raises NeedsServer."""
+        for layout in plan.written:
+            if layout.name not in self._hooked:
+                self._add_hooks(layout)
+        attempt = Attempt(plan, reserved)
+        for values in rows if plan.scans else ():
+            self._look(attempt, plan.scans, values, attempt.read)
+        if plan.target is not None and not attempt.refusal:
+            self._write(attempt, rows)  # even with missing rows: its hooks may ask for more
+        elif not (attempt.missing or attempt.refusal):
+            self._execute(attempt, rows)
+        # On too few rows, a statement may take a way that it will not take on all.
+        if attempt.refusal and not attempt.missing:
+            raise NeedsServer(attempt.refusal)
+        return attempt
+
+    def _write(self, attempt: Attempt, rows: Sequence[Row]) -> None:
+        sqlite = self._sqlite
+        sqlite.execute("SAVEPOINT attempt")
+        sqlite.set_last_insert_rowid(_NO_ROWID)
+        before = sqlite.total_changes()
+        self._execute(attempt, rows)
+        if not attempt.with_automatic_keys.isdisjoint(attempt.read):
+            attempt.refusal = "a trigger reads rows whose keys the server makes"
+        if attempt.missing or attempt.refusal or attempt.error:
+            sqlite.execute("ROLLBACK TO attempt; RELEASE attempt")
+            return
+        sqlite.execute("RELEASE attempt")
+        attempt.total_changes = sqlite.total_changes() - before
+        if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
+            target = attempt.plan.target
+            attempt.has_implicit_rowid = bool(target and target.implicit_rowid)
+            attempt.rowid = None if attempt.has_implicit_rowid else rowid
+        if attempt.with_automatic_keys:
+            self.mark_stale(dict.fromkeys(attempt.with_automatic_keys))
+        self._move_new_rows(attempt.new_rowids)
+
+    def _execute(self, attempt: Attempt, rows: Sequence[Row]) -> None:
+        cursor, plan = self._sqlite.cursor(), attempt.plan
+        if len(rows) == 1:
+            cursor.exec_trace = partial(_describe, attempt)
+        self._attempt = attempt
+        try:
+            for values in rows:
+                try:
+                    attempt.rows += cursor.execute(plan.text, tuple(values))
+                except apsw.ConstraintError as error:
+                    attempt.error = attempt.error or error  # the other rows may miss covers too
+                attempt.changes = self._sqlite.changes()
+                attempt.count += attempt.changes
+                if plan.allows_one_row and attempt.changes > 1:
+                    self._refuse("the effect of its triggers may depend on the order of rows")
+        except (apsw.Error, UnicodeDecodeError) as error:
+            self._refuse(str(error))  # the server words all other errors
+        finally:
+            self._attempt = None
+        if not self._sqlite.in_transaction:  # SQLite rolls all back if a write is interrupted
+            raise SandboxLost(attempt.refusal)
+
+    def _add_hooks(self, layout: Layout) -> None:
+        if layout.name in self._incomplete:
+            raise NeedsServer(f"the client's SQLite cannot read all definitions of {layout.name}")
+        statements = self._hooks.triggers(layout)
+        try:
+            with self._sqlite:
+                self._sqlite.execute(";".join(statements))
+        except apsw.Error as error:
+            raise NeedsServer(str(error)) from None
+        self._hooked[layout.name] = statements
+
+    def _move_new_rows(self, rowids: Iterable[tuple[str, int]]) -> None:
+        """Give new rows implicit rowids that come after those of all rows on the server."""
+        for name, rowid in rowids:
+            layout = self._layouts[name]
+            column = layout.implicit_rowid
+            with self._without_actions(layout):
+                self._sqlite.execute(
+                    f"UPDATE {quote_name(name)} SET {column} = ?1 + ?2 WHERE {column} = ?1",
+                    (rowid, hooks.FIRST_NEW_ROWID + (1 << 61)),
+                )
+
+    # What SQLite calls. There is no attempt while rows are loaded.
+
+    def _on_hook(self, number: Any, *values: Any) -> None:
+        if (attempt := self._attempt) is not None:
+            scans, is_check = self._hooks.all[number]
+            self._look(attempt, scans, values, attempt.checked if is_check else attempt.read)
+
+    def _refuse(self, reason: Any, *_: Any) -> None:
+        if self._attempt is None:
+            raise NeedsServer(reason)
+        self._attempt.refusal = self._attempt.refusal or reason
+
+    def _on_automatic_key(self, name: Any) -> None:
+        """Allow it only where the key goes nowhere, as in an audit table that a trigger fills."""
+        if (attempt := self._attempt) is not None:
+            layout, target = self._layouts[name], attempt.plan.target
+            if (target and target.name == name) or any(
+                t.fires_on("INSERT") for t in layout.table.triggers
+            ):
+                self._refuse(f"the server makes the keys of {name}")
+            attempt.with_automatic_keys.add(name)
+
+    def _on_new_rowid(self, name: Any, rowid: Any) -> None:
+        if self._attempt is not None:
+            self._attempt.new_rowids.append((name, rowid))
+
+    def _on_tick(self) -> bool:
+        if self._attempt is None:
+            return False
+        self._attempt.ticks += 1
+        if self._attempt.ticks <= _MOST_TICKS:
+            return False
+        self._refuse("it takes long")
+        return True
+
+    # Covers
+
+    def _look(self, attempt: Attempt, scans: Sequence[Scan], values: Row, tables: set[str]) -> None:
+        """Note in the attempt which covers of these scans are missing, and add their tables to `tables`."""
+        found: dict[Scan, list[Cover]] = {}
+        try:
+            for scan in scans:
+                tables.add(scan.layout.name)
+                covers = found[scan] = self._covers(scan, values, found)
+                missing = [cover for cover in covers if not self._holds(attempt, cover)]
+                if missing and scan.condition:
+                    given = tuple([each.value(values) for each in scan.arguments])
+                    cover = Cover(
+                        scan.layout.name, (), given, scan.condition, tuple(map(type, given))
+                    )
+                    missing = [] if self._holds(attempt, cover) else [cover]
+                attempt.missing.update(dict.fromkeys(missing))
+        except (NeedsServer, apsw.Error) as reason:
+            attempt.refusal = attempt.refusal or str(reason)
+
+    def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
+        columns, choices = tuple(sorted(scan.terms)), []
+        for name in columns:
+            term = scan.terms[name]
+            if isinstance(term, Link):
+                found = [*self._values_in(earlier[term.scan], term.column)]
+            else:
+                found = [operand.value(values) for operand in term]
+            if float in map(type, found) and scan.layout.is_text(name):
+                raise NeedsServer("it compares a text with a REAL")  # '1.0' is not '1'
+            choices.append([value for value in dict.fromkeys(found) if value is not None])
+        if prod(map(len, choices)) > _MOST_COVERS:
+            raise NeedsServer(f"it uses more than {_MOST_COVERS} values of {scan.layout.name}")
+        return [Cover(scan.layout.name, columns, each) for each in product(*choices)]
+
+    def _values_in(self, covers: Iterable[Cover], column: str) -> Iterator[Value]:
+        for cover in covers:
+            query = f"SELECT {quote_name(column)} FROM {cover.source}"
+            yield from [value for (value,) in self._sqlite.execute(query, cover.values)]
+
+    def _holds(self, attempt: Attempt, cover: Cover) -> bool:
+        if attempt.reserved and _is_reserved(attempt, cover):
+            if cover.table in self._stale and [*self._values_in([cover], cover.columns[0])]:
+                raise NeedsServer("only the server has deleted the row that had its key")
+            self._held[cover] = None
+            return True
+        if cover.table in self._stale:
+            self._check_unchanged(cover)
+        return cover in self._held or any(
+            cover.reduced_to(columns) in self._held for columns in self._shapes.get(cover.table, ())
+        )
+
+    def _check_unchanged(self, cover: Cover) -> None:
+        """Of a stale table only this is known: no row has entered an empty cover, unless its columns were set."""
+        changed = self._stale[cover.table]
+        if (
+            changed is None
+            or not cover.columns
+            or not {*self._layouts[cover.table].columns} - changed >= {*cover.columns}
+            or [*self._values_in([cover], cover.columns[0])]
+        ):
+            raise NeedsServer(
+                f"only the server knows what an earlier write has done to {cover.table}"
+            )
+
+    def mark_stale(self, tables: Mapping[str, frozenset[str] | None]) -> None:
+        """Note a write that did not run here: for each table the columns that it may set; None for new rows."""
+        stale = dict(self._stale)  # savepoints keep the old one
+        for name, columns in tables.items():
+            before = stale.get(name, frozenset())
+            stale[name] = None if before is None or columns is None else before | columns
+        self._stale = stale
+
+    def load(self, cover: Cover, rows: Iterable[Row]) -> None:
+        """Store the server's rows of a cover. Raises SandboxLost if they do not fit those that are here."""
+        table = cover.table
+        layout, new = self._layouts[table], []
+        self._held[cover] = None
+        if not cover.condition:
+            self._shapes.setdefault(table, set()).add(cover.columns)
+        for row in rows:
+            if (identity := layout.identity(row)) not in self._loaded:
+                self._loaded[identity] = None
+                self._held.update(dict.fromkeys(layout.covers_of(row)))
+                new.append(tuple(row))
+        if not new:
+            return
+        try:
+            with self._without_actions(layout):
+                self._sqlite.executemany(layout.insert, new)
+        except (apsw.Error, NeedsServer) as error:
+            raise SandboxLost(f"the rows of {table} cannot be copied: {error}") from None
+
+    @contextmanager
+    def _without_actions(self, layout: Layout) -> Iterator[None]:
+        """Turn off the table's triggers and foreign keys. SQLite then has to compile all statements again."""
+        options = []
+        if layout.table.triggers:
+            options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
+        if self._enforces_foreign_keys and not all(
+            key.is_deferred for key in layout.table.foreign_keys
+        ):
+            options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
+        try:
+            for option in options:
+                self._sqlite.config(option, 0)
+            yield
+        finally:
+            for option in options:
+                self._sqlite.config(option, 1)
+
+    # Savepoints, by their depth from 0
+
+    def savepoint(self) -> None:
+        """Set a savepoint."""
+        self._sqlite.execute(f"SAVEPOINT s{len(self._savepoints)}")
+        self._savepoints.append(
+            _Savepoint(len(self._held), len(self._loaded), len(self._hooked), self._stale)
+        )
+
+    def release(self, depth: int) -> None:
+        """Remove a savepoint and those after it."""
+        self._sqlite.execute(f"RELEASE s{depth}")
+        del self._savepoints[depth:]
+
+    def rollback_to(self, depth: int) -> None:
+        """Undo all after a savepoint, which stays."""
+        self._sqlite.execute(f"ROLLBACK TO s{depth}")
+        del self._savepoints[depth + 1 :]
+        held, loaded, hooked, self._stale = self._savepoints[depth]
+        _truncate(self._held, held)
+        _truncate(self._loaded, loaded)
+        for statements in [*self._hooked.values()][hooked:]:
+            self._sqlite.execute(";".join(statements))
+
+
+def _is_reserved(attempt: Attempt, cover: Cover) -> bool:
+    target = attempt.plan.target
+    assert target is not None
+    is_of_key = (cover.table, cover.columns) == (target.name, target.keys[0])
+    return is_of_key and type(cover.values[0]) is int and cover.values[0] in attempt.reserved
+
+
+def _describe(attempt: Attempt, cursor: apsw.Cursor, *_: Any) -> bool:
+    """Note the columns before the statement runs: without a row, apsw would not tell them afterwards."""
+    attempt.columns = [
+        (name, (declared or "").lower()) for name, declared in cursor.get_description()
+    ]
+    return True
+
+
+def _truncate(entries: dict[Any, None], length: int) -> None:
+    while len(entries) > length:
+        entries.popitem()

@@ -1,0 +1,444 @@
+"""The workspace of a transaction: the covers that it has fetched, and a journal of what it has run on them.
+
+The state of the sandbox follows from these two. So one mechanism, `_catch_up`, does all of this: it runs what was
+put off, repairs the sandbox after an interruption, and validates the transaction after a new fetch of all covers.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from pyrqlite._engine.schema import current_schema
+from pyrqlite._engine.session import Session, send_query
+from pyrqlite._engine.transaction import versions
+from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.steps import Digest, Observation, conflict
+from pyrqlite._engine.transaction.workspace.fetch import fetch_item, fetched_rows, limits_for
+from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
+from pyrqlite._engine.transaction.workspace.seeds import Fetched
+from pyrqlite._plan.regions import EVERYTHING, Region
+from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
+from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, layouts_of
+from pyrqlite._plan.workspace.regions import existence_of, regions_of
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._transport.io import Flow, Sleep
+from pyrqlite.errors import OperationalError, SerializationError
+
+if TYPE_CHECKING:
+    from pyrqlite._engine.transaction.workspace.sandbox import Attempt, Sandbox
+
+# Each level of a join, of triggers or of a cascade is a request.
+_MOST_ROUNDS = 8
+_MOST_COVERS = 5000  # in one request
+# After so many rows or statements, other tasks get their turn.
+_WORK_BEFORE_PAUSE = 1000
+
+
+@dataclass(slots=True, eq=False)
+class Run:
+    """A statement in the journal."""
+
+    plan: WorkspacePlan
+    rows: Sequence[Row]
+    # It gets the regions of what the statement shows. None for a read that the workspace does not validate.
+    observation: Observation | None
+    reserved: range = range(0)
+    # None before its first run.
+    told: Digest | None = None
+    # ROLLBACK TO has undone it, so the commit would not notice if it failed now.
+    is_undone: bool = False
+    # The tables that its last run has looked at.
+    tables: frozenset[str] = frozenset()
+
+
+class _Stale(NamedTuple):
+    """A write that only the server has run."""
+
+    tables: Mapping[str, frozenset[str] | None]
+
+
+class _Savepoint(NamedTuple):
+    verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
+    depth: int
+
+
+class _Missing(Exception):
+    """The sandbox cannot go on before these covers are fetched; with none, before a pause."""
+
+    def __init__(self, covers: Sequence[Cover] = ()) -> None:
+        self.covers = covers
+
+
+class Workspace:
+    """Gives the results of statements after the writes of a transaction, and has its history validate them."""
+
+    def __init__(self, session: Session, history: History, schema: Schema) -> None:
+        self._session, self._history = session, history
+        self.schema = self._equal_schema = schema
+        self._layouts, self._encoding = layouts_of(schema), session.database.capabilities.encoding
+        # The time of the last request; None before the first.
+        self.time: int | None = None
+        self._fetched: dict[Cover, Fetched] = {}
+        self._regions: dict[Cover, set[Region]] = {}
+        self._refused: dict[Cover, str] = {}  # with the reason
+        self._journal: list[Run | _Stale | _Savepoint] = []
+        self._savepoints: list[int] = []  # for each one, the length of the journal after it
+        self._sandbox: Sandbox | None = None
+        # So many entries of the journal are in the sandbox; None if it has anything else.
+        self._applied: int | None = 0
+        self._work = 0
+        self._is_closed = False
+        # By table: the loaded covers that no result rests on yet, the regions and the earliest time of all its
+        # covers, and the tables whose rows may have gone into it.
+        self._unshown: defaultdict[str, set[Cover]] = defaultdict(set)
+        self._watched: defaultdict[str, set[Region]] = defaultdict(set)
+        self._oldest: dict[str, int] = {}
+        self._sources: defaultdict[str, set[str]] = defaultdict(set)
+        self._follow(history)
+
+    def _follow(self, history: History) -> None:
+        """Begin the journal with the savepoints that are set, and the writes that only the server has run."""
+        start = 0
+        for savepoint in history.savepoints:
+            self._journal += [
+                _Stale(each.changed()) for each in history.writes[start : savepoint.writes]
+            ]
+            self.savepoint()
+            start = savepoint.writes
+        self._journal += [_Stale(each.changed()) for each in history.writes[start:]]
+
+    def close(self) -> None:
+        """Free the rows."""
+        sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
+        if sandbox is not None and self._applied is not None:
+            give_back(self.schema, self._encoding, sandbox)
+
+    def check_schema(self, schema: Schema | None) -> None:
+        """Raise NeedsServer unless this schema is that of the workspace, except for the driver's own tables."""
+        if schema is not self._equal_schema:
+            if schema is None or schema.user_objects != self.schema.user_objects:
+                raise NeedsServer("the schema has changed")
+            self._equal_schema = schema
+
+    # Statements
+
+    def run(self, run: Run, *, is_current: bool = False) -> Flow[Attempt]:
+        """Run a statement, and add it to the journal. Raises NeedsServer, and SerializationError.
+
+        If it `is_current`, it sees all that others have committed so far.
+        """
+        if is_current and (self._fetched or run.observation is None):
+            yield from self._fetch(())
+        attempt = yield from self._run_with_fetches(run)
+        if self._is_outdated(self._shown_tables(run, attempt)):
+            # Else one statement would see two times: a sum with money that was moved in between.
+            yield from self.refresh()
+            attempt = yield from self._run_with_fetches(run)
+        if attempt.error is not None and self._history.has_pragma:
+            self._applied = len(self._journal)
+            raise NeedsServer("a PRAGMA may have deferred its foreign keys")
+        if attempt.error is not None and self.time is None:
+            self._applied = len(self._journal)
+            yield from self._fetch(())  # the constraint may be one of an old schema
+            attempt = yield from self._run_with_fetches(run)
+        if run.observation is not None:
+            self._note(run, attempt)
+            self._journal.append(run)
+        self._applied = len(self._journal)
+        return attempt
+
+    def put_off(self, run: Run) -> None:
+        """Add a write whose result is certain. It runs when a later statement needs the sandbox."""
+        self._journal.append(run)
+
+    def mark_stale(self, tables: Mapping[str, frozenset[str] | None]) -> None:
+        """Add a write that did not run here: for each table the columns that it may set; None for new rows."""
+        self._journal.append(_Stale(tables))
+
+    def _run_with_fetches(self, run: Run) -> Flow[Attempt]:
+        rounds = 0
+        while True:
+            yield from self._catch_up()
+            try:
+                return self._attempt(run)
+            except _Missing as missing:
+                covers = missing.covers
+            rounds += bool(covers)
+            if rounds > _MOST_ROUNDS:
+                raise NeedsServer("its rows lead to ever more rows")
+            yield from self._wait_for(covers)
+
+    def _attempt(self, run: Run) -> Attempt:
+        """Run a statement with the covers that are at hand. If it returns, the caller has to set `_applied`."""
+        sandbox, applied = self._sandbox, self._applied
+        assert sandbox is not None
+        self._applied = None
+        try:
+            while (attempt := sandbox.run(run.plan, run.rows, run.reserved)).missing:
+                if unknown := [cover for cover in attempt.missing if not self._is_at_hand(cover)]:
+                    raise _Missing(unknown)
+                for cover in attempt.missing:
+                    self._load(sandbox, cover)
+        except SandboxLost:
+            raise
+        except (_Missing, NeedsServer):
+            self._applied = applied
+            raise
+        return attempt
+
+    def _load(self, sandbox: Sandbox, cover: Cover) -> None:
+        if self._work > _WORK_BEFORE_PAUSE:
+            raise _Missing
+        rows = self._fetched[cover].rows
+        sandbox.load(cover, rows)
+        self._unshown[cover.table].add(cover)
+        self._work += len(rows)
+
+    # The journal
+
+    def _catch_up(self) -> Flow[None]:
+        """Bring the sandbox to the end of the journal. Raises SerializationError if a result is another now."""
+        while True:
+            if self._is_closed:
+                raise OperationalError(
+                    "the transaction was rolled back, by another task, while this statement ran"
+                )
+            if self._sandbox is None:
+                self._sandbox = take_sandbox(self.schema, self._encoding)
+            if self._applied is None:
+                self._sandbox.reset()
+                self._applied = 0
+            if (place := self._applied) == len(self._journal):
+                return
+            entry = self._journal[place]
+            try:
+                try:
+                    self._apply(self._sandbox, entry)
+                    self._applied = place + 1
+                except _Missing as missing:
+                    yield from self._wait_for(missing.covers)
+            except NeedsServer:
+                assert isinstance(entry, Run)
+                if entry.told is not None:  # it could run before others changed its rows
+                    raise self._conflict(entry) from None
+                self._journal[place] = _Stale({each.name: None for each in entry.plan.written})
+
+    def _apply(self, sandbox: Sandbox, entry: Run | _Stale | _Savepoint) -> None:
+        self._work += 5  # a statement takes as long as some rows
+        if self._work > _WORK_BEFORE_PAUSE:
+            raise _Missing
+        if isinstance(entry, Run):
+            self._note(entry, self._attempt(entry))
+            return
+        self._applied = None
+        match entry:
+            case _Stale(tables):
+                sandbox.mark_stale(tables)
+            case _Savepoint("SAVEPOINT"):
+                sandbox.savepoint()
+            case _Savepoint("RELEASE", depth):
+                sandbox.release(depth)
+            case _Savepoint("ROLLBACK TO", depth):
+                sandbox.rollback_to(depth)
+
+    def _note(self, run: Run, attempt: Attempt) -> None:
+        """Compare a result with what the program was told, and have the commit validate what it rests on."""
+        assert run.observation is not None
+        if run.told is None:
+            run.told = Digest.of(attempt.told, run.observation.told.is_ordered)
+        elif not run.told.matches(attempt.told):
+            raise self._conflict(run)
+        run.tables = frozenset(attempt.read | attempt.checked)
+        if existence := self._existence(run, attempt):
+            self._history.observe_locally(run.observation, existence)
+        elif tables := self._shown_tables(run, attempt):
+            self._show(run.observation, tables)
+        if not run.plan.is_direct or len(attempt.read) > 1:
+            for layout in run.plan.written:
+                self._sources[layout.name] |= attempt.read
+
+    def _conflict(self, run: Run) -> SerializationError:
+        assert run.observation is not None
+        return conflict(run.observation.statement, run.observation.access.read_set)
+
+    # What a result rests on. A cover is validated only once something of it was shown.
+
+    def _shown_tables(self, run: Run, attempt: Attempt) -> list[str]:
+        if attempt.error is not None or run.is_undone:
+            return self._with_sources(attempt.read | attempt.checked)
+        return [] if run.plan.shows is Shows.NOTHING else self._with_sources(attempt.read)
+
+    def _with_sources(self, tables: Iterable[str]) -> list[str]:
+        return reachable(tables, lambda table: self._sources.get(table, ()))
+
+    def _existence(self, run: Run, attempt: Attempt) -> dict[Region, int] | None:
+        """Return the regions of an UPDATE that shows only that its rows exist. So increments do not conflict."""
+        if run.plan.shows is not Shows.EXISTENCE or attempt.error or run.is_undone:
+            return None
+        scan = run.plan.scans[0]
+        name = scan.layout.name
+        # A trigger of an earlier write may have kept the row because of what it has read.
+        if attempt.count != len(run.rows) or self._sources.get(name) or name not in self._oldest:
+            return None
+        regions: set[Region] = set()
+        for values in run.rows:
+            cover = scan.only_cover(values)
+            if not (found := cover and existence_of(scan.layout, cover)):
+                return None
+            regions |= found
+        return dict.fromkeys(regions, self._oldest[name])
+
+    def _show(self, observation: Observation, tables: Iterable[str]) -> None:
+        times: dict[Region, int] = {}
+        for table in tables:
+            for cover in self._unshown.pop(table, ()):
+                time = self._fetched[cover].time
+                for region in self._regions[cover]:
+                    times[region] = min(time, times.get(region, time))
+        self._history.observe_locally(observation, times)
+
+    def _is_outdated(self, tables: Iterable[str]) -> bool:
+        outdated = self._history.read_set.outdated
+        return any(not outdated.isdisjoint(self._watched.get(table, ())) for table in tables)
+
+    # Savepoints, by their depth from 0
+
+    def savepoint(self) -> None:
+        """Set a savepoint."""
+        self._journal.append(_Savepoint("SAVEPOINT", len(self._savepoints)))
+        self._savepoints.append(len(self._journal))
+
+    def release(self, depth: int) -> None:
+        """Remove a savepoint and those after it."""
+        self._journal.append(_Savepoint("RELEASE", depth))
+        del self._savepoints[depth:]
+
+    def rollback_to(self, depth: int) -> None:
+        """Undo all after a savepoint, which stays. What the program has learned since is still validated."""
+        del self._savepoints[depth + 1 :]
+        start = self._savepoints[depth]
+        if self._history.isolation is not Isolation.SERIALIZABLE:
+            self._forget_from(start, depth)
+            return
+        for entry in self._journal[start:]:
+            if isinstance(entry, Run) and entry.observation and entry.plan.target:
+                entry.is_undone = True
+                self._show(entry.observation, self._with_sources(entry.tables))
+        self._journal.append(_Savepoint("ROLLBACK TO", depth))
+        self._savepoints[depth] = len(self._journal)
+
+    def _forget_from(self, start: int, depth: int) -> None:
+        """At READ COMMITTED undone statements promise nothing, and the history has dropped their regions."""
+        del self._journal[start:]
+        if self._sandbox is not None and self._applied is not None and self._applied > start:
+            self._applied = None
+            self._sandbox.rollback_to(depth)
+            self._applied = start
+        for cover in self._fetched:
+            self._unshown[cover.table].add(cover)
+
+    # Fetches
+
+    def _is_at_hand(self, cover: Cover) -> bool:
+        if cover in self._refused:
+            raise NeedsServer(self._refused[cover])
+        if cover not in self._fetched and (seed := self._history.seeds.get(cover)):
+            self._store(cover, seed)
+        return cover in self._fetched
+
+    def _store(self, cover: Cover, fetched: Fetched) -> None:
+        regions = regions_of(self._layouts[cover.table], cover, fetched.rows) | {EVERYTHING}
+        self._history.read_set.watch(regions, fetched.time)
+        self._fetched[cover], self._regions[cover] = fetched, regions
+        self._watched[cover.table] |= regions
+        self._oldest[cover.table] = min(fetched.time, self._oldest.get(cover.table, fetched.time))
+
+    def _wait_for(self, covers: Sequence[Cover]) -> Flow[None]:
+        self._work = 0
+        if not covers:
+            yield Sleep(0)
+            return
+        if len(covers) > _MOST_COVERS:
+            raise NeedsServer("it uses too many rows")
+        siblings = (each for cover in covers for each in self._history.seeds.take_siblings(cover))
+        wanted = dict.fromkeys([*covers, *siblings])
+        yield from self._fetch([cover for cover in wanted if cover not in self._fetched])
+
+    def _fetch(self, covers: Sequence[Cover]) -> Flow[None]:
+        """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
+        session, read_set = self._session, self._history.read_set
+        probes = [] if read_set.is_empty else [read_set.probe()]
+        items = [versions.CLOCK, *self._items(covers, len(covers)), *probes]
+        clock, *results = (yield from send_query(session, items)).results
+        time = self.time = session.database.clock.read(clock)
+        if probes:
+            read_set.confirm(results.pop(), time)
+        read_set.add({}, time)
+        for cover, result in zip(covers, results, strict=True):
+            try:
+                if cover not in self._fetched:  # another task may have been faster
+                    self._store(cover, Fetched(fetched_rows(cover, result), time))
+            except NeedsServer as reason:
+                self._refused[cover] = str(reason)
+        check_version(session, clock)
+        self.check_schema((yield from current_schema(session)))
+
+    def _items(self, covers: Iterable[Cover], sharing: int) -> list[Item]:
+        limits, capabilities = limits_for(sharing or 1), self._session.database.capabilities
+        return [
+            fetch_item(self._layouts[each.table], each, limits, capabilities) for each in covers
+        ]
+
+    # Validation
+
+    def refresh(self) -> Flow[None]:
+        """Fetch all covers again. Raises SerializationError if a result of the transaction is another then."""
+        read_set = self._history.read_set
+        items = [versions.CLOCK, read_set.probe(), *self.refetch()]
+        clock, probed, *results = (yield from send_query(self._session, items)).results
+        time = self._session.database.clock.read(clock)
+        yield from self.revalidate(results, time)
+        read_set.confirm(probed, time)
+
+    def refetch(self) -> list[Item]:
+        """Return the statements whose results `revalidate` takes."""
+        return self._items(self._fetched, 1)
+
+    def revalidate(self, results: Sequence[Result], time: int) -> Flow[None]:
+        """Run the journal on the covers of this time. Raises SerializationError if a result is another."""
+        old, self._fetched, self.time = self._fetched, {}, time
+        self._history.forget_covers(time)
+        self._watched.clear()
+        self._oldest.clear()
+        applied, self._applied = self._applied, None
+        for cover, result in zip(old, results, strict=False):
+            try:
+                self._store(cover, Fetched(fetched_rows(cover, result), time))
+            except NeedsServer as reason:
+                self._refused[cover] = str(reason)
+        if _digest(old) == _digest(self._fetched):
+            self._applied = applied
+        if self._applied is None:
+            self._unshown.clear()
+        yield from self._catch_up()
+        self._history.renew_local_observations(time)
+
+
+def _digest(fetched: Mapping[Cover, Fetched]) -> Digest:
+    return Digest.of([tuple(each.rows) for each in fetched.values()], is_ordered=True)
+
+
+def check_version(session: Session, clock: Result) -> None:
+    """Let the cached schema expire if the leader has another version of it."""
+    cache = session.database.schema_cache
+    if (
+        clock.error is None
+        and cache.schema is not None
+        and clock.values[0][1] != cache.schema.version
+    ):
+        cache.expire()

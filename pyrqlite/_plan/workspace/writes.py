@@ -1,0 +1,50 @@
+"""Decide whether a write has the same effect on a part of the rows as on all of them."""
+
+from __future__ import annotations
+
+from pyrqlite._plan.workspace.covers import Layout, NeedsServer
+from pyrqlite._plan.workspace.scans import Scans
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Table
+
+# After such an error, more or less than the statement is undone.
+PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
+
+
+def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
+    """Raise NeedsServer if a write cannot run in the workspace."""
+    table = layout.table
+    if not {write.resolution, *resolutions_of(table)}.isdisjoint(PARTIAL_RESOLUTIONS):
+        raise NeedsServer("it resolves conflicts by ROLLBACK or FAIL")
+    assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}
+    if any(map(table.is_rowid, assigned)):  # no trigger for UPDATE OF would notice
+        raise NeedsServer("it sets a rowid")
+    if depends_on_order(table, assigned, scans):
+        raise NeedsServer("its effect may depend on the order of rows")
+
+
+def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
+    """Return whether the order of rows may matter. The server has statistics, and may choose another plan.
+
+    Else "claim a job" would tell one job here, and take another one at the commit.
+    """
+    if scans.depends_on_order:
+        return True
+    if scans.target is None or scans.target.is_single:
+        return False
+    unique = {fold(column.name) for column in table.primary_key}
+    unique = unique.union(*map(table.depends_on, table.unique_indexes))
+    reads_itself = sum(scan.layout.table is table for scan in scans.all) > 1
+    return bool(assigned) and (reads_itself or not unique.isdisjoint(assigned))
+
+
+def resolutions_of(table: Table) -> set[str]:
+    """Return the words after ON CONFLICT in the constraints of a table."""
+    if not table.resolves_conflicts:
+        return set()
+    return {
+        each.resolution
+        for each in table.definition.walk(tree.Constraint)
+        if isinstance(each, tree.PrimaryKey | tree.Unique | tree.NotNull)
+    }
