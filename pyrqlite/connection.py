@@ -155,7 +155,7 @@ class Connection(BaseConnection[R]):
         then, and it has to run again. Raises OutcomeUnknownError if the answer was lost.
 
         The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
-        After any error, statements and commits fail until `rollback` is called.
+        A repeated commit fails again. After other errors than a conflict, so do statements until `rollback`.
         """
         self.run(commit_open(self.session))
 

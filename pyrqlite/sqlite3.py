@@ -153,6 +153,7 @@ class Connection(pyrqlite.Connection):
         self._trace: Callable[[str], object] | None = None
         if is_read_only:
             self.execute("PRAGMA query_only = ON")
+        self.session.has_sqlite3_interface = True
 
     @property
     def total_changes(self) -> int:

@@ -111,6 +111,7 @@ def _dispatch(
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         return (yield from control(session, statement))
+    Transaction.drop_refused(session)
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
         return (yield from answer_setting(session, statement, options))
     refuse(statement)

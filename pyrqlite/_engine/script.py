@@ -26,6 +26,7 @@ from pyrqlite._engine.settings import (
 )
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.violations import classify_script_error
 from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
@@ -56,6 +57,7 @@ def execute_script(session: Session, script: str, options: CallOptions) -> Flow[
     transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
     before it and what comes after it are applied separately.
     """
+    Transaction.drop_refused(session)
     yield from commit_open(session)
     yield from _run(session, [parse(text) for text in split(script)], options)
     return Outcome()

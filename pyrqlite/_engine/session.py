@@ -117,6 +117,8 @@ class Session:
     options: Options
     state: ConnectionState
     mode: Mode
+    # The connection is one of `pyrqlite.sqlite3`, in any mode.
+    has_sqlite3_interface: bool = False
     # None between transactions.
     transaction: Transaction | None = None
     # How many pipeline blocks are open.

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import pyrqlite.sqlite3
 from pyrqlite import (
     Connection,
     IntegrityError,
@@ -15,6 +16,7 @@ from pyrqlite import (
     OperationalError,
     SerializationError,
 )
+from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
 
 SCHEMA = [
@@ -129,7 +131,27 @@ def test_constraints_of_virtual_tables(other: Connection) -> None:
             other.execute(f"INSERT INTO {rows}")
 
 
-def test_failed_commit_fails_until_the_rollback(one: Connection, other: Connection) -> None:
+@pytest.mark.parametrize("first", ["SELECT 1", "BEGIN", "SAVEPOINT s"])
+def test_refused_commit_fails_until_the_next_transaction(
+    one: Connection, other: Connection, first: str
+) -> None:
+    one.execute("INSERT INTO plain VALUES (?, 0)", query(one, "SELECT count(*) FROM t")[0])
+    other.execute("INSERT INTO t (id) VALUES (1)")
+    for _ in range(2):
+        with pytest.raises(SerializationError):
+            one.commit()
+    one.execute(first)
+    one.execute("INSERT INTO plain VALUES (7, 0)")
+    one.commit()
+    assert query(other, "SELECT * FROM plain") == [(7, 0)]
+
+
+def test_failed_commit_of_sqlite3_fails_until_the_rollback(
+    server: RunningServer, other: Connection, request: pytest.FixtureRequest
+) -> None:
+    request.getfixturevalue("one")
+    one = pyrqlite.sqlite3.connect(server.url, autocommit=False)
+    request.addfinalizer(one.close)
     one.execute("INSERT INTO plain VALUES (?, 0)", query(one, "SELECT count(*) FROM t")[0])
     other.execute("INSERT INTO t (id) VALUES (1)")
     for _ in range(2):

@@ -125,6 +125,7 @@ def pipelining(session: Session) -> Iterator[None]:
 
 def _savepoint(session: Session, name: str) -> None:
     """Set a savepoint. Outside of a transaction it begins one, as in SQLite."""
+    Transaction.drop_refused(session)
     transaction = session.transaction or Transaction.begin(
         session, ends_with_release=not session.mode.is_always_open
     )

@@ -25,7 +25,7 @@ END_TRIAL = ("ROLLBACK TO _pyrqlite_trial", "RELEASE _pyrqlite_trial")
 def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
     transaction = session.transaction
-    if pending.is_known or transaction is None or session.is_pipelined:
+    if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
         return
     history = transaction.history
     place = next((n for n, each in enumerate(history.writes) if each.rowid is pending), None)

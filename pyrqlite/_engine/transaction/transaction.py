@@ -2,7 +2,7 @@
 
     IDLE -> ACTIVE -> COMMITTING -> ENDED
               |           |
-              +-> FAILED <+
+              +-> FAILED <+-> REFUSED
 
 A rollback leads from any status to ENDED.
 """
@@ -42,6 +42,9 @@ class Status(enum.Enum):
     ACTIVE = enum.auto()
     FAILED = enum.auto()  # statements raise until it is rolled back
     COMMITTING = enum.auto()
+    REFUSED = (
+        enum.auto()
+    )  # its commit met a conflict, and fails again; any other statement begins anew
     ENDED = enum.auto()
 
 
@@ -95,6 +98,7 @@ class Transaction:
 
         It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
         """
+        cls.drop_refused(session)
         if (old := session.transaction) is not None:
             if old.is_explicit or old.history.writes or old.history.savepoints:
                 raise OperationalError("cannot start a transaction within a transaction")
@@ -111,15 +115,22 @@ class Transaction:
 
         `writes` says whether the statement writes rows. Returns None if it is applied at once.
         """
+        cls.drop_refused(session)
         mode = session.mode
         if session.transaction is None and not mode.autocommit and (writes or mode.is_always_open):
             session.transaction = cls(session, mode.isolation, is_explicit=mode.like_sqlite3)
         return session.transaction
 
+    @staticmethod
+    def drop_refused(session: Session) -> None:
+        """End a transaction whose commit was refused: the program goes on, or runs it again, as with PostgreSQL."""
+        if session.transaction is not None and session.transaction._status is Status.REFUSED:
+            session.transaction.discard()
+
     # Commit
 
     def commit(self) -> Flow[None]:
-        """Apply the writes, and end the transaction. After an error it has failed, and needs a rollback.
+        """Apply the writes, and end the transaction. After an error, a second commit fails too.
 
         Raises SerializationError if it would read something else now; then nothing is applied.
         """
@@ -138,8 +149,12 @@ class Transaction:
 
     def _stay_failed(self, error: Error) -> None:
         """Wait for a rollback. Else a repeated commit would succeed, and store nothing."""
-        self._session.transaction = self
-        self._status, self.error = Status.FAILED, error
+        session = self._session
+        # A program for `sqlite3` believes that its writes are still there, and may add more.
+        expects_writes = session.mode.like_sqlite3 or session.has_sqlite3_interface
+        is_refused = isinstance(error, SerializationError) and not expects_writes
+        session.transaction = self
+        self._status, self.error = Status.REFUSED if is_refused else Status.FAILED, error
 
     def commit_after(self, flow: Flow[T]) -> Flow[T]:
         """Run `flow`, which has all statements of a transaction of the driver, and commit."""
