@@ -142,6 +142,9 @@ def test_refused_commit_fails_until_the_next_transaction(
             one.commit()
     one.execute(first)
     one.execute("INSERT INTO plain VALUES (7, 0)")
+    transaction = one.session.transaction
+    assert transaction is not None
+    assert transaction.history.writes[0].is_local  # a conflict is no reason for dry runs
     one.commit()
     assert query(other, "SELECT * FROM plain") == [(7, 0)]
 

@@ -193,7 +193,8 @@ class Transaction:
     def _note_conflict(self, error: SerializationError) -> None:
         """Let the next transaction read at the leader, and lock what this one had a conflict about."""
         session = self._session
-        session.has_conflicted, session.has_failed_write = True, error.sqlite_errorname is not None
+        session.has_conflicted = True
+        session.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
         # Every reader of a table depends on its unspecified rows. Clients that use other rows need not wait.
         session.contended_names = frozenset(
             name for name in error.names if not Region(name).is_unspecified_rows
