@@ -21,6 +21,8 @@ class Node:
     __match_args__: ClassVar[tuple[str, ...]]
     start: int
     stop: int
+    # All nodes inside it, after the first walk. To plan a statement takes dozens, also of triggers.
+    _inner: list[Node] | None = None
 
     def children(self) -> list[Node]:
         """Return the nodes directly inside this one."""
@@ -35,12 +37,13 @@ class Node:
 
     def walk(self, kind: type[N]) -> Iterator[N]:
         """Yield the nodes of this class in the order of the text: this one, and all inside it."""
-        waiting: list[Node] = [self]
-        while waiting:
-            node = waiting.pop()
-            if isinstance(node, kind):
-                yield node
-            waiting += reversed(node.children())
+        if self._inner is None:
+            inner, waiting = [], self.children()[::-1]
+            while waiting:
+                inner.append(node := waiting.pop())
+                waiting += reversed(node.children())
+            self._inner = inner
+        return (node for node in (self, *self._inner) if isinstance(node, kind))
 
     def has(self, kind: type[Node]) -> bool:
         """Return whether this node, or one inside it, is of this class."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from argparse import ArgumentParser
 from collections import Counter
 from itertools import count
 
-from tests.model.histories import random_program, small_programs
+from tests.model.histories import STEPS, random_program, small_programs
 from tests.model.search import SERVERS, Checker, refuses_too_much
 
 
@@ -17,12 +18,16 @@ def main() -> int:
     parser.add_argument(
         "--seed", type=int, default=0, help="of the first program; then it counts up"
     )
+    parser.add_argument("--steps", type=int, default=STEPS, help="of each program; more is faster")
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
     parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
     options = parser.parse_args()
 
-    programs = small_programs() if options.small else map(random_program, count(options.seed))
+    # The caches of plans are large, and each full collection looks at all of them.
+    gc.set_threshold(100_000)
+    generated = (random_program(seed, options.steps) for seed in count(options.seed))
+    programs = small_programs() if options.small else generated
     counts: Counter[str] = Counter()
     kinds: Counter[str] = Counter()
     with Checker(options.server) as checker:

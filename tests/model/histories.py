@@ -14,7 +14,7 @@ STEPS = 150
 MODES: list[Mode] = ["serializable", "serializable", "autocommit", "autocommit", "read committed"]
 
 
-def random_program(seed: int) -> Program:
+def random_program(seed: int, length: int = STEPS) -> Program:
     random = Random(seed)
     schema = random_schema(random)
     statements = Statements(random, schema)
@@ -29,7 +29,7 @@ def random_program(seed: int) -> Program:
     shell, restore = random.choice([0, 0, 0, 0.08]), random.choice([0, 0, 0, 0, 0.03])
     steps: list[Step] = []
     client = 0
-    while len(steps) < STEPS:
+    while len(steps) < length:
         if random.random() < 0.25:
             client = random.randrange(len(modes))
         steps.append(next(clients[client])._replace(client=client))
