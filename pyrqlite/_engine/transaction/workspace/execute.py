@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -12,6 +13,7 @@ from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, Write
+from pyrqlite._engine.transaction.total_changes import needs_count
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.workspace import Run, Workspace
 from pyrqlite._plan.access import Access
@@ -58,6 +60,9 @@ def write_locally(
 ) -> Flow[Outcome]:
     """Add a write with its result in the workspace. Raises NeedsServer, and the write's own error."""
     workspace, plan = _enter(transaction, prepared)
+    if not plan.counts_all and needs_count(session, write, keyed.plan):
+        # The count tells how many rows its triggers have found.
+        plan = replace(plan, shows=Shows.ROWS, counts_all=True)
     run = Run(plan, prepared.rows, _observation(prepared, write.access), keyed.keys or range(0))
     is_certain = bool(keyed.keys) and plan.accepts_all(prepared.rows)
     if len(prepared.rows) > _MOST_RUNS and not is_certain:
