@@ -175,3 +175,9 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
     running: Server = request.getfixturevalue(fixture)
     fresh(running.url)
     return RunningServer(request.param, running.url)
+
+
+@pytest.fixture
+def without_workspace(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests of dry runs: the server has to run every statement, however simple it is."""
+    monkeypatch.setattr("pyrqlite._plan.plan.Plan.workspace", property(lambda _: "a test says so"))

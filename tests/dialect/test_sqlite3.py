@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine, create_engine, event, select, text, update
+from sqlalchemy import Connection, Engine, create_engine, event, select, text, update
 from sqlalchemy.exc import OperationalError
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
+import pyrqlite
 from pyrqlite import sqlite3
 from tests.servers import RunningServer
 
@@ -130,3 +132,33 @@ def test_asyncio(engine: Engine) -> None:
         await other.dispose()
 
     asyncio.run(write())
+
+
+def fail_a_commit(connection: Connection, url: str) -> None:
+    connection.execute(text("INSERT INTO counter VALUES (2, 0)"))
+    connection.execute(select(Counter).where(Counter.id == 1))
+    with closing(pyrqlite.connect(url, autocommit=True)) as other:
+        other.execute("UPDATE counter SET value = 7")
+    with pytest.raises(OperationalError):
+        connection.commit()
+
+
+def test_failed_commit_leaves_the_pool_clean(engine: Engine, server: RunningServer) -> None:
+    with engine.connect() as connection:
+        fail_a_commit(connection, server.url)
+    with engine.connect() as connection:
+        assert connection.scalars(select(Counter.value)).all() == [7]
+
+
+def test_failed_commit_leaves_the_pool_of_asyncio_clean(
+    engine: Engine, server: RunningServer
+) -> None:
+    async def main() -> None:
+        pooled = create_async_engine(engine.url)
+        async with pooled.connect() as connection:
+            await connection.run_sync(fail_a_commit, server.url)
+        async with pooled.connect() as connection:
+            assert (await connection.scalars(select(Counter.value))).all() == [7]
+        await pooled.dispose()
+
+    asyncio.run(main())

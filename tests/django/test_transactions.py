@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -218,6 +219,28 @@ class TestConflicts:
 
 
 class TestRetrying:
+    def test_racing_get_or_create_has_one_creator(self) -> None:
+        clients = 8
+        start = threading.Barrier(clients, timeout=60)
+
+        @retry_on_conflict
+        def sign_up(name: str) -> tuple[int, bool]:
+            customer, created = Customer.objects.get_or_create(name=name)
+            return customer.pk, created
+
+        def race(name: str) -> tuple[int, bool]:
+            start.wait()
+            try:
+                return sign_up(name)
+            finally:
+                connections.close_all()
+
+        with ThreadPoolExecutor(clients) as pool:
+            for name in ("ann", "bob", "cy"):
+                told = sorted(pool.map(race, [name] * clients))
+                key = Customer.objects.get(name=name).pk
+                assert told == [(key, False)] * (clients - 1) + [(key, True)]
+
     def test_needs_the_outermost_block(self) -> None:
         with pytest.raises(RuntimeError), transaction.atomic():
             retry_on_conflict(names)()

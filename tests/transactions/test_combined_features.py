@@ -71,7 +71,7 @@ def test_another_client_moves_a_changed_row_into_a_read(
         one.commit()
 
 
-def test_nothing_is_predicted_after_a_write_in_unknown_sql(
+def test_nothing_runs_locally_after_a_write_in_unknown_sql(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other.execute("INSERT INTO t VALUES (1, 0, '')")

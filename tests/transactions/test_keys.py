@@ -124,7 +124,7 @@ def test_key_that_another_client_gives_itself_is_a_conflict_once(
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-# The result of each is that of a dry run, not a prediction.
+# The result of each is known only once it has run.
 @pytest.mark.parametrize(
     "sql", ["INSERT INTO t(a) VALUES (abs(?))", "INSERT OR IGNORE INTO t(a) VALUES (?)"]
 )

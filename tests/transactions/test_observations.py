@@ -376,7 +376,7 @@ def test_values_that_json_cannot_carry(
 
 
 @pytest.mark.usefixtures("by_names_alone")
-@pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["predicted", "run"])
+@pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["constant", "computed"])
 def test_an_update_that_was_rolled_back_had_succeeded(
     value: str, one: Connection, filled: Connection
 ) -> None:

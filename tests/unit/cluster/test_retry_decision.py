@@ -17,6 +17,7 @@ from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
+from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import (
     Answering,
     Nodes,

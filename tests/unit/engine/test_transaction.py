@@ -29,7 +29,7 @@ from tests.unit.nodes import Answering, Nodes, applied, failed_request, options_
 SCHEMA = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").schema()
 ABORT = {"error": "bad JSON path: 'pyrqlite:abort'"}
 WROTE = {"last_insert_id": 1, "rows_affected": 1}
-UPDATE = "UPDATE t SET a = a + 1 WHERE id = 1"  # no result that is certain without a dry run
+UPDATE = "UPDATE t SET a = a + 1 WHERE id = 1"
 SECOND = "UPDATE t SET a = a * 2 WHERE id = 2"
 TRIED = applied(WROTE, ABORT)
 # The version table has a later time for something that the transaction has read.
@@ -42,7 +42,7 @@ NOBODY_FIRST = results(WROTE, {"columns": ["ticket"], "types": [""], "values": [
 
 
 @pytest.fixture
-def made() -> Session:
+def made(without_workspace: None) -> Session:
     """A session with an open transaction."""
     found = session(SCHEMA)
     Transaction.begin(found)
@@ -87,7 +87,7 @@ class TestDryRun:
         )
         assert sent.request.kind.repeatable
 
-    def test_may_be_repeated(self) -> None:
+    def test_may_be_repeated(self, without_workspace: None) -> None:
         made = session(SCHEMA, host="a,b")
         Transaction.begin(made)
         nodes = do(made, UPDATE, AnswerLost("reset"), TRIED)
@@ -215,7 +215,7 @@ class TestOthersWhoWait:
     """A client that never conflicts would commit again and again before those who have to wait for a lock."""
 
     @pytest.fixture
-    def made(self) -> Session:
+    def made(self, without_workspace: None) -> Session:
         found = session(
             LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
         )
