@@ -120,7 +120,7 @@ def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome:
         outcome.total_changes = transaction.history.writes[-1].total_changes
         outcome.infer_changes(counts, runs)
         outcome.infer_rowid(counts)
-    transaction.history.writes[-1].rowid = outcome.pending_rowid
+    transaction.history.note_rowid(outcome.pending_rowid)
     if outcome.pending_rowid is not None and counts is write.counts:
         count_up_rowid(transaction.history.writes, write.appended_table, outcome.rowcount)
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
+from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import OwnKeys
 from pyrqlite._engine.transaction.read_set import ReadSet
@@ -23,6 +24,8 @@ from pyrqlite._plan.access import ONLY_SCHEMA, Access
 from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
+from pyrqlite._plan.workspace.covers import Row
+from pyrqlite._plan.workspace.plan import Seed
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
@@ -189,6 +192,10 @@ class History:
         self.writes[-1].told = Digest.of(rows, is_ordered=True)
         self.writes[-1].rowcount = rows[0][0]
 
+    def note_rowid(self, rowid: PendingRowid | None) -> None:
+        """Note the rowid of the last write, if it is not known yet."""
+        self.writes[-1].rowid = rowid
+
     def _compact(self) -> None:
         """Replace very many reads by their read set. A change in that is then a conflict, without a comparison."""
         if (
@@ -281,6 +288,10 @@ class History:
         if self.workspace is not None:
             self.workspace.close()
         self.workspace = workspace
+
+    def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], time: int) -> None:
+        """Keep the result of a plain read for the workspace."""
+        self.seeds.add(seed, values, rows, time)
 
     def observe_locally(self, observation: Observation, regions: Mapping[Region, int]) -> None:
         """Have the commit validate more regions for a result of the workspace."""

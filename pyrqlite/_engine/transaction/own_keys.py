@@ -38,6 +38,10 @@ class OwnKeys:
             and (table not in changes.reduced or write_set.isdisjoint(_regions_of(table, key)))
         }
 
+    def forget_last(self) -> None:
+        """Forget SQLite's next keys, since a writer without the lock has taken one."""
+        self.last = {}
+
     def forget_writes(self) -> None:
         """Forget all that follows from writes, since some are undone."""
         self.largest, self.last, self._unknown = {}, {}, set()

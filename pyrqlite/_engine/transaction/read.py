@@ -135,7 +135,7 @@ class _Read:
             with suppress(NeedsServer):
                 rows = fetched_rows(self._cover, snapshot.results[1 + len(self._key_items)])
                 seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
-        self._history.seeds.add(seed, self._prepared.given[0], rows, time)
+        self._history.add_seed(seed, self._prepared.given[0], rows, time)
 
     def _new_snapshot(self) -> Snapshot:
         """Return what is read together with the query: the clock, then the keys."""

@@ -54,7 +54,7 @@ def write_in(
             break
         except KeyTakenError:
             session.database.row_keys.clear()
-            transaction.history.keys.last.clear()
+            transaction.history.keys.forget_last()
         except IntegrityError:
             yield from transaction.check_consistent()
             raise

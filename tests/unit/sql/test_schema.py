@@ -265,11 +265,11 @@ def test_reading_a_create_table() -> None:
         assert each.autoincrement
         assert [key.parent for key in each.foreign_keys] == [*"pqrss"]
     assert table.foreign_keys == [
-        ForeignKey(("b",), "p", False),
+        ForeignKey(("b",), "p", False, ("x",)),
         ForeignKey(("c",), "q", False),
-        ForeignKey(("a", "b"), "r", False),
-        ForeignKey(("c",), "s", True),
-        ForeignKey(("c",), "s", False),
+        ForeignKey(("a", "b"), "r", False, ("x", "y")),
+        ForeignKey(("c",), "s", True, has_action=False),
+        ForeignKey(("c",), "s", False, has_action=False),
     ]
 
 
