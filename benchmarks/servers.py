@@ -22,9 +22,12 @@ class Server:
 
 
 @contextmanager
-def rqlited(binary: Path, directory: Path, nodes: int = 1) -> Iterator[Server]:
+def rqlited(
+    binary: Path, directory: Path, nodes: int = 1, *, foreign_keys: bool = False
+) -> Iterator[Server]:
     """The leader of so many nodes, with rqlited's own Raft time-outs."""
-    with running_cluster(binary, directory, nodes, NodeOptions(raft_timeout="1s")) as cluster:
+    options = NodeOptions(foreign_keys, raft_timeout="1s")
+    with running_cluster(binary, directory, nodes, options) as cluster:
         url = cluster.leader().url
         version = send_once(url, "GET", "/status").header("X-Rqlite-Version")
         yield Server(f"rqlited {version}", url, real=True)

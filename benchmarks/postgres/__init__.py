@@ -1,0 +1,1 @@
+"""The driver on three rqlited nodes against psycopg on PostgreSQL with two standbys."""

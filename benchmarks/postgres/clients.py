@@ -1,0 +1,74 @@
+"""The clients of both systems, with transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from random import Random, random, uniform
+from time import sleep
+from typing import Any
+
+import psycopg
+
+import pyrqlite
+from benchmarks.clients import Cursors
+from benchmarks.data import Row, Value
+from benchmarks.postgres.workloads import Workload
+
+_CONFLICTS = (
+    pyrqlite.SerializationError,
+    psycopg.errors.SerializationFailure,
+    psycopg.errors.DeadlockDetected,
+)
+
+
+class Transactions(Cursors):
+    """A client that can commit."""
+
+    def commit(self, workload: Workload, number: int) -> int:
+        """Run one transaction until it is committed, and return the number of its conflicts."""
+        seed, conflicts = random(), 0
+        while True:
+            try:
+                workload(self, Random(seed), number)
+                self._connection.commit()
+                return conflicts
+            except _CONFLICTS:
+                self._connection.rollback()
+            sleep(uniform(0, min(0.05, 0.002 * 2**conflicts)))
+            conflicts += 1
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+class Psycopg(Transactions):
+    """It takes the SQL that was written for SQLite."""
+
+    def query(self, sql: str, parameters: Sequence[Value] = ()) -> list[Any]:
+        return super().query(_translate(sql), parameters)
+
+    def execute(self, sql: str, parameters: Sequence[Value] = ()) -> object:
+        return super().execute(_translate(sql), parameters)
+
+    def executemany(self, sql: str, rows: Sequence[Row]) -> None:
+        target = sql.removeprefix("INSERT INTO ").partition(" VALUES")[0]
+        with self._connection.cursor().copy(f"COPY {target} FROM STDIN") as copy:
+            for row in rows:
+                copy.write_row(row)
+
+
+@cache
+def _translate(sql: str) -> str:
+    return sql.replace("?", "%s").replace("REAL", "DOUBLE PRECISION").replace("rowid", "ctid")
+
+
+def connect(url: str, *, autocommit: bool) -> Transactions:
+    """Return a client of the system at this URL. Its transactions are SERIALIZABLE."""
+    if url.startswith("postgresql:"):
+        connection = psycopg.connect(url, autocommit=autocommit)
+        connection.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
+        return Psycopg(connection)
+    return Transactions(
+        pyrqlite.connect(url, isolation_level="AUTOCOMMIT" if autocommit else "SERIALIZABLE")
+    )

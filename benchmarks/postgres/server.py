@@ -1,0 +1,81 @@
+"""PostgreSQL on this machine: a primary, and two standbys of which one must confirm a commit."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+_HOST = "127.0.0.1"
+_STANDBYS = 2
+_HAS_QUORUM = f"SELECT count(*) = {_STANDBYS} FROM pg_stat_replication WHERE sync_state = 'quorum'"
+
+
+def find_programs() -> Path | None:
+    """Return the folder of PostgreSQL's programs. Debian does not put them on the PATH."""
+    if found := shutil.which("postgres"):
+        return Path(found).resolve().parent
+    return max(
+        (each.parent for each in Path("/usr/lib/postgresql").glob("*/bin/postgres")), default=None
+    )
+
+
+@contextmanager
+def postgres(programs: Path) -> Iterator[str]:
+    """Start the three servers, and yield the URL of the primary."""
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="postgres-")))
+        options: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL}
+        if os.geteuid() == 0:  # PostgreSQL does not run as root
+            nobody = pwd.getpwnam("nobody")
+            options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+            os.chown(folder, nobody.pw_uid, nobody.pw_gid)
+
+        def start(maker: str, *arguments: str) -> str:
+            port = _free_port()
+            data = f"--pgdata={port}"
+            subprocess.run([programs / maker, data, "--no-sync", *arguments], check=True, **options)
+            settings = [
+                f"--port={port}",
+                f"--listen_addresses={_HOST}",
+                "--unix_socket_directories=",
+                "--synchronous_standby_names=ANY 1 (*)",
+                "--log_min_messages=panic",
+            ]
+            process = subprocess.Popen([programs / "postgres", f"-D{port}", *settings], **options)
+            stack.enter_context(process)
+            stack.callback(process.send_signal, signal.SIGQUIT)
+            url = f"postgresql://postgres@{_HOST}:{port}"
+            _wait_until(url, "SELECT true")
+            return url
+
+        primary = start("initdb", "--username=postgres", "--auth=trust", "-EUTF8", "--no-locale")
+        for _ in range(_STANDBYS):
+            start("pg_basebackup", "-d", primary, "--write-recovery-conf", "--checkpoint=fast")
+        _wait_until(primary, _HAS_QUORUM)
+        yield primary
+
+
+def _free_port() -> int:
+    with socket.create_server((_HOST, 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+def _wait_until(url: str, query: str) -> None:
+    for _ in range(600):
+        with suppress(psycopg.OperationalError), psycopg.connect(url) as connection:
+            if connection.execute(query).fetchone() == (True,):
+                return
+        time.sleep(0.1)
+    raise TimeoutError(f"{url} has not confirmed this for a minute: {query}")

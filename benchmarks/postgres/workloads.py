@@ -1,0 +1,97 @@
+"""Two kinds of transactions, in SQL that both systems understand."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from benchmarks.clients import Client
+
+# Runs the statements of one transaction, for the client with this number.
+Workload = Callable[[Client, Random, int], None]
+
+BRANCHES, ACCOUNTS, SHOPS, PRODUCTS, LINES = 8, 20_000, 8, 500, 10
+_TABLES = """
+branch (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)
+teller (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)
+account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL, filler TEXT)
+history (teller INTEGER, branch INTEGER, account INTEGER, delta INTEGER, moment TIMESTAMP)
+product (id INTEGER PRIMARY KEY, price INTEGER NOT NULL)
+till (shop INTEGER, id INTEGER, next_bill INTEGER NOT NULL, PRIMARY KEY (shop, id))
+shelf (shop INTEGER, product INTEGER REFERENCES product, sold INTEGER NOT NULL, PRIMARY KEY (shop, product))
+bill (shop INTEGER, till INTEGER, id INTEGER, PRIMARY KEY (shop, till, id),\
+ FOREIGN KEY (shop, till) REFERENCES till)
+line (shop INTEGER, till INTEGER, bill INTEGER, id INTEGER, product INTEGER, amount INTEGER, price INTEGER,\
+ PRIMARY KEY (shop, till, bill, id), FOREIGN KEY (shop, till, bill) REFERENCES bill)
+"""
+_EQUAL = [
+    [
+        "sum(delta) FROM history",
+        *(f"sum(balance) FROM {t}" for t in ("branch", "teller", "account")),
+    ],
+    ["sum(next_bill) FROM till", "count(*) FROM bill", f"count(*) / {LINES} FROM line"],
+    ["sum(sold) FROM shelf", "sum(amount) FROM line"],
+]
+
+
+def load(client: Client) -> None:
+    """Make the tables and fill them."""
+    for table in _TABLES.strip().splitlines():
+        client.execute(f"CREATE TABLE {table}")
+    for table, count, cells in [
+        ("branch", BRANCHES, "i, 0"),
+        ("teller", BRANCHES * 10, "i, 0"),
+        ("account", ACCOUNTS, f"i, 0, '{'x' * 84}'"),
+        ("product", PRODUCTS, "i, 100 + i"),
+        ("till", SHOPS * 10, "i / 10, i - i / 10 * 10, 0"),
+        ("shelf", SHOPS * PRODUCTS, f"i / {PRODUCTS}, i - i / {PRODUCTS} * {PRODUCTS}, 0"),
+    ]:
+        numbers = (
+            f"WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < {count - 1})"
+        )
+        client.execute(f"INSERT INTO {table} {numbers} SELECT {cells} FROM n")
+
+
+def is_consistent(client: Client) -> bool:
+    """Return whether the sums agree. After a lost update, or half a transaction, they do not."""
+    return all(
+        len({client.query(f"SELECT {each}")[0][0] or 0 for each in group}) == 1 for group in _EQUAL
+    )
+
+
+def tpcb(client: Client, dice: Random, number: int) -> None:
+    """The five steps of TPC-B. Clients meet at the branches."""
+    account, teller, branch = map(dice.randrange, (ACCOUNTS, BRANCHES * 10, BRANCHES))
+    delta = dice.randint(-5000, 5000)
+    client.execute("UPDATE account SET balance = balance + ? WHERE id = ?", (delta, account))
+    client.query("SELECT balance FROM account WHERE id = ?", (account,))
+    client.execute("UPDATE teller SET balance = balance + ? WHERE id = ?", (delta, teller))
+    client.execute("UPDATE branch SET balance = balance + ? WHERE id = ?", (delta, branch))
+    client.execute(
+        "INSERT INTO history VALUES (?, ?, ?, ?, CURRENT_TIMESTAMP)",
+        (teller, branch, account, delta),
+    )
+
+
+def order_entry(client: Client, dice: Random, shop: int) -> None:
+    """43 statements on composite keys. Each client has its own shop, so no two write the same row."""
+    till = dice.randrange(10)
+    [(bill,)] = client.query("SELECT next_bill FROM till WHERE shop = ? AND id = ?", (shop, till))
+    client.execute(
+        "UPDATE till SET next_bill = ? WHERE shop = ? AND id = ?", (bill + 1, shop, till)
+    )
+    client.execute("INSERT INTO bill VALUES (?, ?, ?)", (shop, till, bill))
+    for line, product in enumerate(dice.sample(range(PRODUCTS), LINES)):
+        amount = dice.randint(1, 9)
+        [(price,)] = client.query("SELECT price FROM product WHERE id = ?", (product,))
+        [(sold,)] = client.query(
+            "SELECT sold FROM shelf WHERE shop = ? AND product = ?", (shop, product)
+        )
+        client.execute(
+            "UPDATE shelf SET sold = ? WHERE shop = ? AND product = ?",
+            (sold + amount, shop, product),
+        )
+        client.execute(
+            "INSERT INTO line VALUES (?, ?, ?, ?, ?, ?, ?)",
+            (shop, till, bill, line, product, amount, price),
+        )
