@@ -2,18 +2,19 @@
 
 The footprint gives its tables, and whole tables are always right. The statements that ORMs send most get narrower
 regions, so that clients who use other rows do not conflict: INSERT of values, UPDATE and DELETE by key, and SELECT
-by a key or a lookup column, also with joins.
+by a key or a lookup (a foreign key, or a prefix of an index), also with joins.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import permutations
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import islice, permutations, product
+from math import prod
 from typing import NamedTuple
 
 from pyrqlite._plan.clauses import (
     Cells,
-    Equality,
+    Operand,
     assigned_cells,
     equalities,
     has_subquery,
@@ -24,15 +25,16 @@ from pyrqlite._plan.clauses import (
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import (
     ANYTHING,
+    BUCKET_MASK,
     EVERYTHING,
     SCHEMA,
     Partition,
     Region,
-    bucket,
-    bucket_in,
+    bucket_sql,
     has_buckets,
-    key_column,
-    lookup_columns,
+    joint_bucket,
+    key_partition,
+    lookup_partitions,
 )
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
@@ -54,7 +56,7 @@ class Access(NamedTuple):
     tables: frozenset[str]  # read or written, folded; with EVERYTHING if they are unknown
     written: frozenset[str]  # those of them that it writes
     keys: Item | None = None  # a query for the keys and joined values that it reads too
-    partitions: tuple[Partition, ...] = ()  # one for each column of that query
+    partitions: tuple[Partition, ...] = ()  # that query has values for the columns of each
     inserted: str | None = None  # the table of a single new row whose key SQLite makes
 
     @property
@@ -75,10 +77,12 @@ class Access(NamedTuple):
             return self.wide
         regions = set()
         for row in rows:
-            for partition, value in zip(self.partitions, row, strict=True):
-                if (number := bucket(value)) is not None:
+            cells = iter(row)
+            for partition in self.partitions:
+                values = [*islice(cells, len(partition.columns))]
+                if (number := joint_bucket(values)) is not None:
                     regions.add(partition.region(number))
-                elif value is not None:
+                elif None not in values:
                     return self.wide
         return self.read_set | regions
 
@@ -180,6 +184,23 @@ def _narrow(node: tree.Node, schema: Schema, found: Footprint, wide: Access) -> 
     return None
 
 
+class _Match(NamedTuple):
+    """A condition: each column of a partition equals one of its operands."""
+
+    partition: Partition
+    operands: Sequence[Sequence[Operand]]
+
+    def buckets(self, values: Sequence[Value]) -> list[int] | None:
+        """Return the buckets of the rows that meet it; None if they may be anywhere."""
+        found = []
+        for operands in product(*self.operands):
+            number = self.partition.bucket_of([each.value(values) for each in operands])
+            if number is None:
+                return None
+            found.append(number)
+        return found
+
+
 class _TableRegions:
     """The regions of a table that a statement uses."""
 
@@ -187,48 +208,28 @@ class _TableRegions:
         self.table = table
         self.name = fold(table.name)
         self.alias = alias  # its folded name in the statement
-        self.key = key_column(table)
-        self.lookups = lookup_columns(table)
+        self.key = key_partition(table)
+        self.lookups = lookup_partitions(table)
         self.whole = Region.whole_table(self.name)
         self.unspecified = Region.unspecified_rows(self.name)
-        # By the names of their columns, as the table spells them.
-        self.partitions = {
-            column.name: Partition.by_column(self.name, name)
-            for name, column in self.lookups.items()
+
+    def best_partition(self, names: Collection[str]) -> Partition | None:
+        """Return the finest partition that needs only the columns of these folded names."""
+        partitions = filter(None, (self.key, *self.lookups))
+        return next((each for each in partitions if {*each.names}.issubset(names)), None)
+
+    def best_match(self, where: tree.Expression | None) -> _Match | None:
+        """Return what a condition says about the key, or else about a lookup."""
+        found = {
+            fold(each.column.name): each.operands
+            for each in equalities(where, self.table, self.alias)
         }
-        if self.key is not None:
-            self.partitions[self.key.name] = Partition.by_key(self.name)
-
-    def of_value(self, column: Column, value: Value) -> Region:
-        """Return the region of the rows with this value; `unspecified` if SQLite may convert the value."""
-        number = bucket_in(column, value)
-        return self.unspecified if number is None else self.partitions[column.name].region(number)
-
-    def matching(self, equality: Equality, values: Sequence[Value]) -> frozenset[Region] | None:
-        """Return the regions of the rows that meet an equality; None if they may be anywhere."""
-        column, operands = equality
-        regions = []
-        for operand in operands:
-            number = bucket_in(column, operand.value(values))
-            if number is None:
-                return None
-            regions.append(self.partitions[column.name].region(number))
-        return frozenset(regions)
-
-    def entered(self, cells: Cells, values: Sequence[Value]) -> Iterator[Region]:
-        """Yield the regions that a row enters with new values. Without them it would be a phantom to a lookup."""
-        for name in cells.keys() & self.lookups.keys():
-            operand = cells[name]
-            if operand is None:
-                yield self.unspecified
-            elif (value := operand.value(values)) is not None:  # NULL equals nothing
-                yield self.of_value(self.lookups[name], value)
-
-    def best_equality(self, where: tree.Expression | None) -> Equality | None:
-        """Return an equality of the key in a condition, else one of a lookup column."""
-        found = equalities(where, self.table, self.alias)
-        usable = (each for each in found if each.column.name in self.partitions)
-        return max(usable, key=lambda each: each.column is self.key, default=None)
+        if (partition := self.best_partition(found)) is None:
+            return None
+        operands = [found[name] for name in partition.names]
+        if len(operands) > 1 and prod(map(len, operands)) > BUCKET_MASK:
+            return None
+        return _Match(partition, operands)
 
     @property
     def sql(self) -> str:
@@ -253,31 +254,43 @@ def _ordinary_table(
 # Writes
 
 
+def _entered(
+    lookups: Sequence[Partition], cells: Cells, values: Sequence[Value]
+) -> Iterator[Region]:
+    """Yield the regions that a row enters with new values. Without them it would be a phantom to a lookup."""
+    for lookup in lookups:
+        known = [each.value(values) for each in map(cells.get, lookup.names) if each is not None]
+        if None not in known:  # NULL equals nothing
+            region = lookup.region_of(known) if len(known) == len(lookup.names) else None
+            yield region or lookup.unspecified
+
+
 def _narrow_insert(insert: tree.Insert, target: _TableRegions, wide: Access) -> _Narrow | None:
     rows = inserted_rows(insert, target.table)
     if rows is None or uses_implicit_rowid(insert.returning, target.table):
         return None
     key = target.key
-    keys = [None if key is None else row[fold(key.name)] for row in rows]
+    keys = [[row[name] for name in key.names] if key else [] for row in rows]
 
     def narrow(values: Sequence[Value]) -> Access | None:
         # A duplicate needs no read set: the commit itself fails on it.
         read_set, write_set, inserted = _NOTHING, {target.whole}, None
-        for row, operand in zip(rows, keys, strict=True):
-            value = None if operand is None else operand.value(values)
+        for row, operands in zip(rows, keys, strict=True):
+            given = [None if each is None else each.value(values) for each in operands]
             if key is None:
                 write_set.add(target.unspecified)
-            elif value is None and key is target.table.rowid_column:
+            elif given[0] is None and target.table.rowid_column is not None:
                 # The key that SQLite makes depends on all others.
                 read_set, inserted = frozenset({target.whole}), target.name
             else:
-                write_set.add(target.of_value(key, value))
-            write_set.update(target.entered(row, values))
+                write_set.add(key.region_of(given) or target.unspecified)
+            write_set.update(_entered(target.lookups, row, values))
         if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
             return wide._replace(read_set=read_set)
         return Access(read_set, frozenset(write_set), wide.tables, wide.written, inserted=inserted)
 
-    operands = [*keys, *(row[name] for row in rows for name in target.lookups)]
+    names = {name for each in (key, *target.lookups) if each for name in each.names}
+    operands = [row[name] for row in rows for name in names]
     if any(each is not None and each.number is not None for each in operands):
         return narrow
     constant = narrow(())
@@ -287,49 +300,72 @@ def _narrow_insert(insert: tree.Insert, target: _TableRegions, wide: Access) -> 
 def _narrow_change(
     write: tree.Update | tree.Delete, target: _TableRegions, found: Footprint, wide: Access
 ) -> _Narrow | None:
-    equality = target.best_equality(write.where)
-    if equality is None or equality.column is not target.key:
+    match = target.best_match(write.where)
+    if match is None or match.partition is not target.key:
         return None
     # ON CONFLICT REPLACE deletes rows with other keys.
     if target.table.resolves_conflicts or uses_implicit_rowid(write, target.table):
         return None
     cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else {}
     # A row with a new key would be a phantom to those who have looked for that key.
-    if cells is None or fold(equality.column.name) in cells:
+    if cells is None or cells.keys() & match.partition.names:
         return None
     # If SQLite sets more columns than the text does, a foreign key cascades to other rows of this table.
     if tuple(sorted(cells)) != found.updated:
         return None
+    key = match.partition
+    lookups = [each for each in target.lookups if cells.keys() & each.names]
+    # An index may also have columns of the key, whose values the condition gives.
+    known = {
+        name: each[0]
+        for name, each in zip(key.names, match.operands, strict=True)
+        if len(each) == 1
+    }
+    new_row = {**known, **cells}
 
     def narrow(values: Sequence[Value]) -> Access | None:
-        rows = target.matching(equality, values)
-        if rows is None:
+        if (buckets := match.buckets(values)) is None:
             return None
-        write_set = rows | {target.whole, *target.entered(cells, values)}
+        rows = frozenset(map(key.region, buckets))
+        write_set = rows | {target.whole, *_entered(lookups, new_row, values)}
         if isinstance(write, tree.Delete):
-            keys = (bucket(operand.value(values)) or 0 for operand in equality.operands)
-            write_set |= {*map(Partition.by_existence(target.name).region, keys)}
+            write_set |= {*map(Partition.by_existence(target.name).region, buckets)}
         return Access(rows | {target.unspecified}, write_set, wide.tables, wide.written)
 
     return narrow
 
 
 # Queries. A row that changes or leaves changes only the region of its key. So a query that finds rows in another
-# way also has to know their keys. The key query finds them. It has only one equality for each table, and LEFT
+# way also has to know their keys. The key query finds them. It uses one partition of each table, and LEFT
 # JOINs: it returns all rows that may take part, and the values that have no partner yet.
 
 
-class _KeyColumn(NamedTuple):
-    """A column of the key query."""
+class _KeyColumns(NamedTuple):
+    """Columns of the key query that give a region."""
 
-    source: _TableRegions
-    column: Column
-    partition: Partition  # in which its values are read
+    partition: Partition
+    sql: Sequence[str]
 
-    @property
-    def sql(self) -> str:
-        """Its expression. Without CAST it may be an infinite number, which the server cannot send."""
-        return f"CAST({self.source.sql_of(self.column)} AS {self.column.affinity})"
+
+def _key_columns(
+    partition: Partition, columns: Sequence[tuple[_TableRegions, Column]]
+) -> _KeyColumns:
+    return _KeyColumns(
+        partition,
+        [
+            source.sql_of(each)
+            if each is source.table.rowid_column
+            else bucket_sql(source.sql_of(each))
+            for source, each in columns
+        ],
+    )
+
+
+def _missing_key(source: _TableRegions, found_by: Partition) -> list[_KeyColumns]:
+    """Return the key of a table, unless its rows are found by that."""
+    if source.key is None or found_by is source.key:
+        return []
+    return [_key_columns(source.key, [(source, each) for each in source.key.columns])]
 
 
 def _narrow_query(query: tree.Query, schema: Schema, wide: Access) -> _Narrow | None:
@@ -340,24 +376,26 @@ def _narrow_query(query: tree.Query, schema: Schema, wide: Access) -> _Narrow | 
     if not sources or any(uses_implicit_rowid(query, source.table) for source, _ in sources):
         return None
     (first, _), *joined = sources
-    equality = first.best_equality(select.where)
-    if equality is None:
+    match = first.best_match(select.where)
+    if match is None:
         return None
     if joined and any(map(first.table.is_rowid, names_in(select.where))):
         return None  # such a name may be a column of another table
-    key_query = _key_query(first, equality, joined)
+    key_query = _key_query(first, match, joined)
     if key_query is None:
         return None
     text, partitions = key_query
-    unspecified = frozenset(source.unspecified for source, _ in sources)
+    unspecified = frozenset(each.unspecified for each in (match.partition, *partitions))
 
     def narrow(values: Sequence[Value]) -> Access | None:
-        rows = first.matching(equality, values)
-        if rows is None:
+        if (buckets := match.buckets(values)) is None:
             return None
+        rows = frozenset(map(match.partition.region, buckets))
         keys = None
         if partitions:
-            bound = bind_stored([operand.value(values) for operand in equality.operands])
+            bound = bind_stored(
+                [each.value(values) for operands in match.operands for each in operands]
+            )
             if bound.templates:
                 return None  # the server would take a text for a blob
             keys = item(text, bound.values)
@@ -386,17 +424,13 @@ def _sources(from_: tree.From, schema: Schema) -> list[_Source]:
 
 
 def _key_query(
-    first: _TableRegions, equality: Equality, joined: Sequence[_Source]
+    first: _TableRegions, match: _Match, joined: Sequence[_Source]
 ) -> tuple[str, tuple[Partition, ...]] | None:
     """Return the key query, and the partitions of its columns; None if a table has no narrow regions.
 
     If there are no partitions, the statement itself has all keys, and the query is not needed.
     """
-    if first.key is None:
-        return None
-    columns = []
-    if equality.column is not first.key:
-        columns.append(_KeyColumn(first, first.key, Partition.by_key(first.name)))
+    columns = _missing_key(first, match.partition)
     tables, earlier = [first.sql], {first.alias: first}
     for source, on in joined:
         join = _join(source, on, earlier)
@@ -406,36 +440,43 @@ def _key_query(
         tables.append(clause)
         columns += more_columns
         earlier[source.alias] = source
+    conditions = (
+        f"{first.sql_of(column)} IN ({','.join('?' * len(operands))})"
+        for column, operands in zip(match.partition.columns, match.operands, strict=True)
+    )
     text = (
-        f"SELECT {', '.join(each.sql for each in columns)} FROM {' '.join(tables)} "
-        f"WHERE {first.sql_of(equality.column)} IN ({','.join('?' * len(equality.operands))}) "
-        f"LIMIT {MOST_KEYS + 1}"
+        f"SELECT {', '.join(sql for each in columns for sql in each.sql)} FROM {' '.join(tables)} "
+        f"WHERE {' AND '.join(conditions)} LIMIT {MOST_KEYS + 1}"
     )
     return text, tuple(each.partition for each in columns)
 
 
 def _join(
     source: _TableRegions, on: tree.Expression | None, earlier: Mapping[str, _TableRegions]
-) -> tuple[str, list[_KeyColumn]] | None:
+) -> tuple[str, list[_KeyColumns]] | None:
     """Return the JOIN and the columns that a table adds to the key query.
 
-    Return None unless its key or a lookup column equals a column of an `earlier` table.
+    Return None unless the columns of its key or of a lookup equal columns of `earlier` tables.
     """
-    if source.key is None or source.alias in earlier:
+    if source.alias in earlier:
         return None
+    partners, conditions = {}, {}
     for sides in _equal_columns(on, {**earlier, source.alias: source}):
         for (own, column), (other, partner) in permutations(sides):
-            if own is not source or other is source or column.name not in source.partitions:
-                continue
-            if not _compares_unchanged(other.table, partner, column):
-                continue
-            columns = [_KeyColumn(other, partner, source.partitions[column.name])]
-            if column is not source.key:
-                columns.append(_KeyColumn(source, source.key, Partition.by_key(source.name)))
-            # The sides keep their order: the left one gives the collation.
-            condition = " = ".join(table.sql_of(each) for table, each in sides)
-            return f"LEFT JOIN {source.sql} ON {condition}", columns
-    return None
+            if (
+                own is source
+                and other is not source
+                and _compares_unchanged(other.table, partner, column)
+            ):
+                name = fold(column.name)
+                partners[name] = other, partner
+                # The sides keep their order: the left one gives the collation.
+                conditions[name] = " = ".join(table.sql_of(each) for table, each in sides)
+    if (partition := source.best_partition(partners)) is None:
+        return None
+    joined = _key_columns(partition, [partners[name] for name in partition.names])
+    condition = " AND ".join(conditions[name] for name in partition.names)
+    return f"LEFT JOIN {source.sql} ON {condition}", [joined, *_missing_key(source, partition)]
 
 
 def _equal_columns(

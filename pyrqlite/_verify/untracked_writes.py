@@ -9,9 +9,9 @@ from contextlib import suppress
 
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import EVERYTHING, Partition, Region, bucket, key_column
+from pyrqlite._plan.regions import EVERYTHING, Partition, Region, key_partition
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Column
+from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._verify.tables import ComparedTable, Key, end_of_piece, find_tables
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, ProgrammingError
@@ -30,7 +30,7 @@ def find_untracked(
     if schema is None:
         return None
     keys = {
-        table: key_column(known)
+        table: key_partition(known)
         for table in find_tables(connection, names)
         if (known := schema.table(table.name)) is not None
         and known.kind == "table"
@@ -65,7 +65,7 @@ def _versions(connection: Connection, level: str) -> set[tuple[str, int]]:
 
 
 def _read_all(
-    reader: Connection, keys: Mapping[ComparedTable, Column | None]
+    reader: Connection, keys: Mapping[ComparedTable, Partition | None]
 ) -> Iterator[tuple[ComparedTable, set[tuple[str, int]]]]:
     """Yield the tables with their checksums, except those that are gone or have text that is not UTF-8."""
     for table, key in keys.items():
@@ -77,7 +77,7 @@ def _read_all(
 
 
 def _checksums(
-    reader: Connection, table: ComparedTable, key: Column | None
+    reader: Connection, table: ComparedTable, key: Partition | None
 ) -> set[tuple[str, int]]:
     """Return the finest names that the rows of a table have, each with a checksum of its rows."""
     sums: Counter[str] = Counter()
@@ -88,12 +88,10 @@ def _checksums(
         end = end_of_piece(sizes)
         for row in reader.execute(*table.rows(after, end)):
             cells = row[len(table.order) :]
-            number = None if key is None else bucket(cells[table.columns.index(key.name)])
-            sums[
-                Region.whole_table(name)
-                if number is None
-                else Partition.by_key(name).region(number)
-            ] += hash(repr(cells))
+            region = key and key.region_of(
+                [cells[table.columns.index(each.name)] for each in key.columns]
+            )
+            sums[region or Region.whole_table(name)] += hash(repr(cells))
         if end is None:
             return {*sums.items()}
         after = end

@@ -27,7 +27,7 @@ from pyrqlite._engine.transaction.workspace.workspace import check_version
 from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
 from pyrqlite._plan.packed_read import unpack_columns
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.regions import ANYTHING, Region
+from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.pragma import sees_writes, shows_schema
@@ -86,7 +86,7 @@ class _Read:
         session, transaction, prepared = self._session, self._transaction, self._prepared
         if prepared.original.locks:
             # All readers of a table share these regions. Those of other rows need not wait.
-            shared = {Region.unspecified_rows(table) for table in self._access.tables}
+            shared = {each for each in self._access.read_set if each.is_unspecified_rows}
             yield from transaction.lock.acquire(self._access.read_set - shared)
         snapshot = self._new_snapshot()
         is_changed = False

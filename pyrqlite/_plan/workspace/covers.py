@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from pyrqlite._plan.columns import PLAIN, STORED, with_long_reals
+from pyrqlite._plan.regions import key_partition, lookup_partitions
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.layout import one_line
@@ -87,6 +88,7 @@ class Layout:
             self.columns.append(table.rowid_name)
             identity = [table.rowid_name]
         self._identity = [self.columns.index(name) for name in identity]
+        self.by_key, self.lookups = key_partition(table), lookup_partitions(table)
 
     def identity(self, row: Row) -> tuple[Value, ...]:
         """Return what no other row of the database has."""

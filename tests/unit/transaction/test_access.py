@@ -25,6 +25,7 @@ SHOP = Database(
     "CREATE TABLE customers(id INTEGER PRIMARY KEY, email TEXT UNIQUE, name)",
     "CREATE VIEW all_orders AS SELECT * FROM orders",
     "CREATE TABLE pairs(a INT, b INT, PRIMARY KEY (a, b))",
+    "CREATE TABLE files(id UUID PRIMARY KEY, size INT)",
 ).schema
 AT_X = f"customers.email:{bucket('x')}"
 
@@ -38,8 +39,9 @@ AT_X = f"customers.email:{bucket('x')}"
         ("SELECT * FROM orders o WHERE note > '' AND ? = o.id", (1027,), {"orders!", "orders:3"}, set()),
         ("SELECT * FROM orders WHERE id IN (3, ?) LIMIT 1", (4,), {"orders!", "orders:3", "orders:4"}, set()),
         ("SELECT * FROM orders WHERE id = 3 OR note = ''", (), {"orders*"}, set()),
-        ("SELECT * FROM orders WHERE customer = 7", (), {"orders!", "orders.customer:7"}, set()),
-        ("SELECT * FROM customers WHERE email = 'X '", (), {"customers!", AT_X}, set()),
+        ("SELECT * FROM orders WHERE customer = 7", (),
+         {"orders!", "orders.customer!", "orders.customer:7"}, set()),
+        ("SELECT * FROM customers WHERE email = 'X '", (), {"customers!", "customers.email!", AT_X}, set()),
         ("INSERT INTO customers VALUES (1, 'x', 2)", (), set(), {"customers*", "customers:1", AT_X}),
         ("INSERT INTO customers VALUES (1, NULL, 2)", (), set(), {"customers*", "customers:1"}),
         ("INSERT INTO orders(note) VALUES ('a')", (), {"orders*"}, {"orders*"}),
@@ -49,11 +51,17 @@ AT_X = f"customers.email:{bucket('x')}"
         ("UPDATE customers SET email = ? WHERE id = 5", ("x",), {"customers!", "customers:5"},
          {"customers*", "customers:5", AT_X}),
         ("UPDATE customers SET email = name WHERE id = 5", (), {"customers!", "customers:5"},
-         {"customers*", "customers:5", "customers!"}),
+         {"customers*", "customers:5", "customers.email!"}),
         ("UPDATE customers SET id = 6 WHERE id = 5", (), {"customers*"}, {"customers*", "customers!"}),
-        ("DELETE FROM orders WHERE id = 5 RETURNING *", (), {"orders!", "orders:5"}, {"orders*", "orders:5"}),
-        ("SELECT * FROM pairs WHERE a = 1", (), {"pairs*"}, set()),
-        ("INSERT INTO pairs VALUES (1, 2)", (), set(), {"pairs*", "pairs!", "pairs.a:1"}),
+        ("DELETE FROM orders WHERE id = 5 RETURNING *", (), {"orders!", "orders:5"},
+         {"orders*", "orders:5", "orders-5"}),
+        ("SELECT * FROM pairs WHERE a = 1", (), {"pairs!", "pairs.a!", "pairs.a:1"}, set()),
+        ("SELECT * FROM pairs WHERE b IN (2, 3) AND a = 1", (), {"pairs!", "pairs:635", "pairs:636"}, set()),
+        ("SELECT * FROM pairs WHERE b = 2", (), {"pairs*"}, set()),
+        ("SELECT * FROM files WHERE id = ?", ("12e4-56",), {"files!", f"files:{bucket('12e4-56')}"}, set()),
+        ("SELECT * FROM files WHERE id = ?", (b"a",), {"files!", f"files:{bucket(b'a')}"}, set()),
+        ("SELECT * FROM files WHERE id = ?", ("12e4",), {"files*"}, set()),
+        ("INSERT INTO pairs VALUES (1, 2)", (), set(), {"pairs*", "pairs:635", "pairs.a:1"}),
         ("DELETE FROM orders WHERE customer = 5", (), {"orders*"}, {"orders*", "orders!"}),
         ("CREATE TABLE t(a)", (), {SCHEMA}, {EVERYTHING, SCHEMA}),
         ("CREATE TABLE t AS SELECT 1", (), {ANYTHING}, {EVERYTHING, SCHEMA}),
@@ -73,10 +81,11 @@ def test_without_a_schema_nothing_is_known() -> None:
 
 def test_rows_after_a_column_are_read_by_their_keys() -> None:
     found = access_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
-    keys = 'SELECT CAST("orders"."id" AS INTEGER) FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
+    keys = 'SELECT "orders"."id" FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
     assert found.keys == [keys, 7]
     assert found.with_keys([[1], [1026]]) == {
         "orders!",
+        "orders.customer!",
         "orders.customer:7",
         "orders:1",
         "orders:2",
@@ -89,9 +98,9 @@ def test_rows_after_a_column_are_read_by_their_keys() -> None:
     ("source", "reads"),
     [
         ('"c" INNER JOIN "p" ON ("c"."p" = "p"."id") WHERE "c"."id" = 5 LIMIT 21', "c! p! c:5 p:1"),
-        ("p LEFT OUTER JOIN c AS c_1 ON p.id = c_1.p WHERE p.id = 1", "c! p! p:1 c.p:1 c:5 c:6"),
-        ("c JOIN p ON p.id = c.p JOIN c T3 ON T3.p = p.id WHERE c.id = 5", "c! p! p:1 c.p:1 c:5 c:6"),
-        ("c JOIN p ON p.id = c.p WHERE c.p = 9", "c! p! c.p:9 c:7 p:9"),
+        ("p LEFT OUTER JOIN c AS c_1 ON p.id = c_1.p WHERE p.id = 1", "c! p! p:1 c.p! c.p:1 c:5 c:6"),
+        ("c JOIN p ON p.id = c.p JOIN c T3 ON T3.p = p.id WHERE c.id = 5", "c! p! p:1 c.p! c.p:1 c:5 c:6"),
+        ("c JOIN p ON p.id = c.p WHERE c.p = 9", "c! p! c.p! c.p:9 c:7 p:9"),
         ("c LEFT JOIN p ON p.id = c.p WHERE c.id = 8", "c! p! c:8"),
         ("c JOIN p ON p.id = c.p WHERE p.id = 1", "c* p*"),
         ("c JOIN p ON p.id = c.p WHERE oid = 5", "c* p*"),
@@ -181,7 +190,7 @@ def _exact_bucket(value: Value) -> int | None:
 # What the rules must not leave out.
 SABOTAGES: dict[str, tuple[object, str, object]] = {
     "the keys after a column's value": (Access, "with_keys", lambda found, keys: found.read_set),
-    "the new values of columns": (access._TableRegions, "entered", lambda *_: iter(())),
+    "the new values of columns": (access, "_entered", lambda *_: iter(())),
     "that collations take texts for equal": (regions, "bucket", _exact_bucket),
 }
 
