@@ -62,6 +62,8 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
     # Each node runs VACUUM when it likes, which drops a last semicolon from the comment after an index.
     texts = [text.rstrip(";") for name in tables for text in schema.texts_of(name)]
+    # The server would take a name like x'41' for a blob, so each is sent after a dot.
+    listed = ",".join(["substr(?,2)"] * len(tables))
     differs = one_line(f"""
         (
             -- Each known definition counts 1. An unknown one outweighs them all.
@@ -70,10 +72,10 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
                 IN ({",".join("?" * len(texts))}), 1, 1e9
             ))
             FROM main.sqlite_schema
-            WHERE tbl_name COLLATE NOCASE IN ({",".join("?" * len(tables))}) AND sql IS NOT NULL
+            WHERE tbl_name COLLATE NOCASE IN ({listed}) AND sql IS NOT NULL
         ) != ?
     """)
-    values: tuple[str | int, ...] = (*texts, *tables, len(texts))
+    values: tuple[str | int, ...] = (*texts, *(f".{name}" for name in tables), len(texts))
     if schema.enforces_foreign_keys:
         # Any table may have become a child of a written one. To send all definitions would cost too much.
         differs = f"{differs} OR ({SIZE_OF_TABLES}) != ?"
