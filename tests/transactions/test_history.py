@@ -55,10 +55,12 @@ def test_endless_reads_are_bounded_and_still_validated(
         assert max(len(history.steps), len(history.observations)) <= 5
         assert one.in_transaction
     other.execute("UPDATE item SET stock = 5 WHERE id = 0")
-    with pytest.raises(SerializationError), one.transaction():
-        one.execute("UPDATE item SET stock = 1 WHERE id = 19")
+    one.execute("UPDATE item SET stock = 1 WHERE id = 19")
+    with pytest.raises(SerializationError):
+        one.commit()
 
 
+@pytest.mark.usefixtures("without_workspace")
 def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Connection) -> None:
     fill(other, 0)
     program = [

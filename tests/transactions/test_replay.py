@@ -152,6 +152,7 @@ def test_a_read_validates_in_its_own_small_request(one: Connection, other: Conne
     assert len({len(request.body or b"") for request in sent.requests[71::2]}) == 1
 
 
+@pytest.mark.usefixtures("without_workspace")
 def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
     query(one, BALANCE, 9)
     for key in range(1, 6):
@@ -168,6 +169,7 @@ def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
     assert sent.paths == ["/db/execute", "/db/query", "/db/request", "/db/execute"]
 
 
+@pytest.mark.usefixtures("without_workspace")
 @pytest.mark.parametrize(
     ("sql", "replays"),
     [
