@@ -37,6 +37,7 @@ _MOST_ROUNDS = 8
 _MOST_COVERS = 5000  # in one request
 # After so many rows or statements, other tasks get their turn.
 _WORK_BEFORE_PAUSE = 1000
+_WORK_OF_STATEMENT = 5  # it takes as long as so many rows
 
 
 @dataclass(slots=True, eq=False)
@@ -132,6 +133,11 @@ class Workspace:
 
         If it `is_current`, it sees all that others have committed so far.
         """
+        self._work += _WORK_OF_STATEMENT
+        if (
+            self._work > _WORK_BEFORE_PAUSE
+        ):  # else a loop that needs no server could not be cancelled
+            yield from self._wait_for(())
         if is_current and (self._fetched or run.observation is None):
             yield from self._fetch(())
         attempt = yield from self._run_with_fetches(run)
@@ -229,7 +235,7 @@ class Workspace:
                 self._journal[place] = _Stale({each.name: None for each in entry.plan.written})
 
     def _apply(self, sandbox: Sandbox, entry: Run | _Stale | _Savepoint) -> None:
-        self._work += 5  # a statement takes as long as some rows
+        self._work += _WORK_OF_STATEMENT
         if self._work > _WORK_BEFORE_PAUSE:
             raise _Missing
         if isinstance(entry, Run):
