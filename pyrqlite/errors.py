@@ -24,6 +24,7 @@ __all__ = [
     "NotSupportedError",
     "OperationalError",
     "OutcomeUnknownError",
+    "PerformanceWarning",
     "ProgrammingError",
     "SerializationError",
     "UncommittedWarning",
@@ -152,6 +153,10 @@ class OutcomeUnknownError(OperationalError):
 
 class DeterminismWarning(UserWarning):
     """A statement can have other effects on another node, or when a node replays its log."""
+
+
+class PerformanceWarning(UserWarning):
+    """A transaction gets slower with each statement. The text names the statement and the reason."""
 
 
 class UncommittedWarning(UserWarning):

@@ -139,6 +139,14 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     )
 
 
+def spends_every_key(table: Table) -> bool:
+    """Return whether each row of an INSERT uses up a key, even if it is skipped, and no trigger runs first."""
+    definitions = (each.definition for each in table.triggers if each.fires_on("INSERT"))
+    return table.autoincrement and all(
+        isinstance(each, tree.CreateTrigger) and each.timing == "AFTER" for each in definitions
+    )
+
+
 def inserted_columns(insert: tree.Insert, table: Table) -> Sequence[str]:
     """Return the folded names of the columns that the INSERT has values for."""
     return (

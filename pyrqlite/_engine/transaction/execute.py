@@ -114,14 +114,12 @@ def _check_columns(
 def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome: Outcome) -> None:
     """Complete the outcome of the last write, whose rowid can then be found when the program asks."""
     counts = write.counts
-    if transaction.history.changes_schema and write.schema is not transaction.schema:
-        counts = WritePlan.of(write.statement, None).counts  # its schema lacks the DDL
     if not outcome.is_complete:
         outcome.total_changes = transaction.history.writes[-1].total_changes
         outcome.infer_changes(counts, runs)
         outcome.infer_rowid(counts)
     transaction.history.note_rowid(outcome.pending_rowid)
-    if outcome.pending_rowid is not None and counts is write.counts:
+    if outcome.pending_rowid is not None:
         count_up_rowid(transaction.history.writes, write.appended_table, outcome.rowcount)
 
 
@@ -152,10 +150,7 @@ def _schema(
     session: Session, transaction: Transaction, statement: Statement
 ) -> Flow[Schema | None]:
     """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
-    if transaction.history.changes_schema and not (
-        ignores_schema(statement)
-        or (transaction.copy is not None and transaction.copy.knows(statement))
-    ):
+    if transaction.history.changes_schema and not ignores_schema(statement):
         own = yield from transaction.own_schema()
         transaction.history.note_names(plan(statement, own))
         return own

@@ -149,7 +149,7 @@ class History:
             self._volatile_tables |= write.access.written - {write.steady_table}
         self._index_write(write)
         if self.workspace is not None and not write.is_local:
-            self.workspace.mark_stale(write.changed())
+            self.workspace.follow(write)
 
     def shows_volatile(self, access: Access) -> bool:
         """Return whether a statement after the writes may see values that differ in each run."""
@@ -447,6 +447,8 @@ class History:
         names = self.used_names.intersection(old.views).union(
             *(each.access.tables for each in self._local)
         )
+        if any(schema.texts_of(name) and not old.texts_of(name) for name in names):
+            return False  # CREATE TABLE IF NOT EXISTS would now find a table, and its rows
         return all({*old.texts_of(name)} <= {*schema.texts_of(name)} for name in names)
 
     # Savepoints

@@ -6,10 +6,11 @@ from pyrqlite._engine.key_reservation import KeyedRows, reserve_keys, with_keys,
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.session import Session, send_query
 from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._plan.access import ONLY_SCHEMA
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.regions import Region
-from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES, last_keys
+from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.io import Flow
@@ -20,19 +21,29 @@ def choose_keys(
     session: Session, transaction: Transaction, plan: WritePlan, rows: Rows
 ) -> Flow[KeyedRows]:
     """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
-    if transaction.history.changes_schema or plan.keys is None or plan.keys.has_keys(rows):
+    if plan.keys is None or plan.keys.has_keys(rows):
         return KeyedRows(plan, rows)
     assert plan.schema is not None
     insert, count = plan.keys, len(plan.keys.numbers) * len(rows)
+    table, follows_ddl = insert.table, transaction.history.changes_schema
+    if follows_ddl and (
+        session.is_pipelined or not (table.autoincrement and _is_intact(transaction, table))
+    ):
+        return KeyedRows(plan, rows)
     if session.is_pipelined:  # nobody is told the keys
         return with_next_key(plan, rows)
-    if not takes_keys_of_sqlite(session):
+    if not (takes_keys_of_sqlite(session) or follows_ddl):
         first = yield from _reserved_key(session, transaction, insert.table, count)
-    elif insert.may_skip_rows:  # SQLite gives the key of a skipped row to the next one
-        first = None
+    elif insert.may_skip_rows and not spends_every_key(table):
+        first = None  # SQLite gives the key of a skipped row to the next one
     else:
         first = yield from _key_of_sqlite(session, transaction, plan.schema, insert.table, count)
     return KeyedRows(plan, rows) if first is None else with_keys(plan, rows, first)
+
+
+def _is_intact(transaction: Transaction, table: Table) -> bool:
+    workspace = transaction.history.workspace
+    return workspace is not None and workspace.is_intact(fold(table.name))
 
 
 def takes_keys_of_sqlite(session: Session) -> bool:
@@ -75,6 +86,12 @@ def _key_of_sqlite(
     if name not in own.last and name not in own.taken:
         query = [last_keys(table, has_reservations=ROW_KEYS in schema.tables)]
         if history.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
+            may_reserve = ROW_KEYS in schema.tables and own.are_known(name)
+            if _is_intact(transaction, table) and not (table.autoincrement or may_reserve):
+                return None  # the workspace finds it without a dry run
+            transaction.dry_runs.note_cause(
+                f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
+            )
             results = (yield from transaction.run_after_writes(query)).results
         else:
             results = (yield from send_query(session, query)).results
@@ -83,6 +100,7 @@ def _key_of_sqlite(
         [[largest, reserved]] = results[0].values
         if table.autoincrement:
             own.last[name] = max(largest, reserved or 0)
+            own.sequences.add(name)
         elif reserved is None:
             own.last[name] = largest
     if name not in own.last:

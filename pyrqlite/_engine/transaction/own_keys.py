@@ -16,6 +16,8 @@ class OwnKeys:
         self.taken: dict[str, int] = {}
         # Under the database lock: the key before SQLite's next one, as long as that is known.
         self.last: dict[str, int] = {}
+        # Those of them with AUTOINCREMENT: rows that are deleted or skipped keep their keys.
+        self.sequences: set[str] = set()
         # The program has seen sqlite_sequence, which a reservation would change.
         self.has_read_sequences = False
         self._unknown: set[str] = set()
@@ -35,7 +37,11 @@ class OwnKeys:
             table: key
             for table, key in self.last.items()
             if changes.unknown.isdisjoint((table, EVERYTHING))
-            and (table not in changes.reduced or write_set.isdisjoint(_regions_of(table, key)))
+            and (
+                table not in changes.reduced
+                or table in self.sequences
+                or write_set.isdisjoint(_regions_of(table, key))
+            )
         }
 
     def forget_last(self) -> None:

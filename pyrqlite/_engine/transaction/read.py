@@ -97,8 +97,10 @@ class _Read:
                 self._is_observed |= validates_own_rows(self._history)
                 self._is_observed |= prepared.completed.shows_implicit_rowid
                 snapshot = Snapshot()
-                with suppress(NeedsServer):
+                try:
                     return (yield from self._in_workspace(options))
+                except NeedsServer as reason:
+                    transaction.dry_runs.note_cause(prepared.original.text, reason, self._access)
                 snapshot = Snapshot([versions.CLOCK, *self._key_items] if self._is_observed else ())
                 outcome = yield from read_rows(
                     session, self._query, partial(_after_writes, transaction), snapshot
@@ -253,6 +255,9 @@ def read_plain_in(
         transaction.history.writes and sees_writes(statement)
     )
     if is_changed:
+        transaction.dry_runs.note_cause(
+            statement.text, "only the server can answer it", ONLY_SCHEMA
+        )
         run = partial(_after_writes, transaction)
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)

@@ -19,6 +19,7 @@ from pyrqlite._protocol.errors import statement_error, trigger_error
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import DatabaseError, SerializationError
 
 # These errors say that the node is in trouble, not that another client has changed something.
@@ -174,7 +175,8 @@ class Write:
     access: Access
     # The program knows its result. In a pipeline it does not.
     is_observed: bool
-    changes_schema: bool = False
+    # The statement, if it is DDL.
+    definition: Statement | None = None
     # The workspace has run it. If not, it has to know the tables and columns that are `changed()`.
     is_local: bool = False
     changed: Callable[[], Mapping[str, frozenset[str] | None]] = dict
@@ -205,6 +207,11 @@ class Write:
     is_volatile: bool = False
     # Its target, if such values cannot get there.
     steady_table: str | None = None
+
+    @property
+    def changes_schema(self) -> bool:
+        """Whether it is DDL."""
+        return self.definition is not None
 
     @property
     def has_known_tables(self) -> bool:

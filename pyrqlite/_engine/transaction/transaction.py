@@ -11,14 +11,15 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Sequence, Set
+from contextlib import suppress
 from typing import TypeVar
 
 from pyrqlite._engine.dry_run import DryRun, dry_run
 from pyrqlite._engine.schema import schema_after
 from pyrqlite._engine.session import Session
 from pyrqlite._engine.transaction.commit import Commit, make_consistent
+from pyrqlite._engine.transaction.dry_run_cost import DryRunCost
 from pyrqlite._engine.transaction.history import History
-from pyrqlite._engine.transaction.local_copy import LocalCopy
 from pyrqlite._engine.transaction.lock_queue import named_lock
 from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.mode import Isolation
@@ -69,8 +70,7 @@ class Transaction:
         self.lock = Lock(session)
         # The schema after its own DDL, if that is known.
         self.schema: Schema | None = None
-        # The tables that it has created, in a local SQLite.
-        self.copy: LocalCopy | None = None
+        self.dry_runs = DryRunCost()
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
         self._ends_with_release = False
         # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
@@ -232,8 +232,6 @@ class Transaction:
 
     def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
         """Undo what SQLite undoes after a violation with one of these resolutions. If in doubt, abort."""
-        if "FAIL" in resolutions:
-            self.copy = None  # it has kept a part of the statement
         if "ROLLBACK" in resolutions:
             yield from self.abort(error)
             if len(resolutions) == 1 and not self._is_block:
@@ -254,7 +252,7 @@ class Transaction:
     def rollback_to(self, name: str) -> None:
         """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
         self.history.rollback_to(name)
-        self.schema = self.copy = None
+        self.schema = None
         for write in self.history.writes:
             if write.changes_schema:
                 self.schema = write.schema_after
@@ -310,13 +308,9 @@ class Transaction:
         self.is_explicit = True  # else a block would replace the transaction, and lose the lock
         yield from self.lock.acquire(named_lock(name))
 
-    def add(self, write: Write, *, is_copied: bool = False) -> None:
-        """Append a write. If it `is_copied`, the local copy has run it too."""
+    def add(self, write: Write) -> None:
+        """Append a write."""
         self.check_usable()
-        if self.copy is not None and not is_copied:
-            definitions = write.items if write.changes_schema else ()
-            if not self.copy.follow(definitions, write.access.written):
-                self.copy = None
         self.history.add_write(write)
         if write.changes_schema:
             self.schema = write.schema_after
@@ -324,8 +318,10 @@ class Transaction:
     def workspace(self, schema: Schema | None) -> Workspace:
         """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
         self.check_usable()
-        if schema is None or self.history.changes_schema:
-            raise NeedsServer("the transaction has changed the schema, or may not read it")
+        if self.history.changes_schema:
+            schema = self.history.schema  # the workspace begins without the DDL
+        if schema is None:
+            raise NeedsServer("the user may not read the schema")
         if self._session.has_failed_write:
             raise NeedsServer("a write of the last transaction has failed at its commit")
         if (workspace := self.history.workspace) is None:
@@ -339,6 +335,7 @@ class Transaction:
 
         If one of those fails now, or has another result than it had, this aborts and raises.
         """
+        self.dry_runs.add(self.history.writes)
         earlier = self.history.items
         probes = self.probes()
         found = yield from dry_run(self._session, [*probes, *earlier, *items])
@@ -351,14 +348,20 @@ class Transaction:
             raise error
         return found._replace(results=found.results[len(earlier) :])
 
-    def start_copy(self, schema: Schema) -> None:
-        """Make the local copy, from the schema before the first DDL."""
-        self.copy = LocalCopy.of(schema, self._session.database.capabilities.encoding)
+    def abort_on_conflict(self, flow: Flow[T]) -> Flow[T]:
+        """Run a flow of the workspace."""
+        try:
+            return (yield from flow)
+        except SerializationError as error:
+            yield from self.abort(error)
+            raise
 
     def own_schema(self) -> Flow[Schema]:
         """Return the schema after the DDL of the transaction."""
-        if self.schema is None and self.copy is not None:
-            self.schema = self.copy.schema()
+        if self.schema is None:
+            with suppress(NeedsServer):
+                workspace = self.workspace(self.history.schema)
+                self.schema = yield from self.abort_on_conflict(workspace.own_schema())
         if self.schema is None:
             self.schema = yield from schema_after(self._session, self.history.items)
         return self.schema

@@ -3,25 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from pyrqlite._engine.batch import Batch, make_batch
+from pyrqlite._engine.batch import make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import choose_keys
-from pyrqlite._engine.transaction.local_copy import access_in_copy
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.workspace.execute import write_locally
+from pyrqlite._engine.transaction.workspace.execute import define_locally, write_locally
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._plan.returning import makes_key, makes_rowid
+from pyrqlite._plan.returning import makes_key
 from pyrqlite._plan.workspace.covers import NeedsServer
-from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transport.io import Flow
@@ -70,13 +68,9 @@ def _attempt(
     keyed: KeyedRows,
     options: CallOptions,
 ) -> Flow[Outcome]:
-    """Add a write by the cheapest way to its result: the local copy, the workspace, or a dry run."""
+    """Add a write by the cheapest way to its result: the workspace, or a dry run."""
     statement, schema = keyed.plan.statement, keyed.plan.schema
     prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
-    if prepared.is_single and not (session.is_pipelined or session.has_conflicted):
-        outcome = _run_in_copy(session, transaction, prepared)
-        if outcome is not None:
-            return outcome
     find_access = partial(prepared.completed.access_for, prepared.given)
     write = Write(
         original.statement.text,
@@ -84,7 +78,7 @@ def _attempt(
         find_access,
         find_access(schema),
         is_observed=not session.is_pipelined,
-        changes_schema=statement.kind is StatementKind.DEFINITION,
+        definition=statement if statement.kind is StatementKind.DEFINITION else None,
         is_dml=statement.kind is StatementKind.WRITE,
         own_key=keyed.column,
         key_changes=keyed.plan.key_changes.bind(keyed.rows, keyed.keys),
@@ -93,47 +87,20 @@ def _attempt(
         steady_table=original.steady_table if options.freeze else None,
         changed=keyed.plan.changed_columns,
     )
-    if write.is_observed and write.is_dml:
-        with suppress(NeedsServer):
-            return (yield from write_locally(session, transaction, write, prepared, options, keyed))
+    if write.is_observed:
+        try:
+            if write.is_dml:
+                return (
+                    yield from write_locally(session, transaction, write, prepared, options, keyed)
+                )
+            return (yield from define_locally(session, transaction, write, prepared))
+        except NeedsServer as reason:
+            transaction.dry_runs.note_cause(write.statement, reason, write.access)
     # Of many rows no key is shown, so it does not matter who makes them.
     write.is_certain = keyed.plan.is_certain(
         has_own_keys=bool(keyed.keys) or not prepared.is_single
     )
     return (yield from _run_write(session, transaction, write, prepared, options, keyed))
-
-
-def _run_in_copy(session: Session, transaction: Transaction, prepared: Prepared) -> Outcome | None:
-    """Add DDL, or a write after it, with its result in the local copy; None if that does not know it."""
-    statement, schema = prepared.statement, prepared.schema
-    changes_schema = statement.kind is StatementKind.DEFINITION
-    if changes_schema and not transaction.history.changes_schema and schema is not None:
-        transaction.start_copy(schema)
-    result = (
-        transaction.copy.run(statement, prepared.values) if transaction.copy is not None else None
-    )
-    if result is None:
-        return None
-    batch = Batch(
-        [item(statement.text, prepared.values)],
-        counts_rows=statement.kind is StatementKind.WRITE,
-        makes_rowid=makes_rowid(statement, schema) and makes_key(statement, schema),
-    )
-    access = access_in_copy(statement)
-    transaction.add(
-        Write(
-            prepared.original.text,
-            batch.items,
-            lambda _: access,
-            access,
-            is_observed=True,
-            changes_schema=changes_schema,
-            is_dml=statement.kind is StatementKind.WRITE,
-            is_certain=True,
-        ),
-        is_copied=True,
-    )
-    return batch.outcome([result])
 
 
 # Dry runs

@@ -21,6 +21,22 @@ FUNCTIONS = words(
 )
 
 
+def is_alike_definition(node: tree.Node) -> bool:
+    """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
+    match node:
+        case tree.AlterTable(action=action):  # only the latest versions know the other forms
+            return action in ("RENAME TO", "RENAME COLUMN", "ADD COLUMN", "DROP COLUMN")
+        case tree.CreateTableAs():
+            functions = {call.function for call in node.walk(tree.Call)}
+            names = (name.folded for name in node.walk(tree.Name))
+            return (
+                functions <= {"coalesce", "count", "ifnull", "max", "min", "nullif"}
+                and not (node.has(tree.Like) or node.has(tree.Parameter))
+                and not any(name.startswith(("sqlite_", "pragma_", "dbstat")) for name in names)
+            )
+    return not isinstance(node, tree.Unknown)
+
+
 def check_alike(node: tree.Node) -> None:
     """Raise NeedsServer if the two SQLites may differ in a statement."""
     for each in node.walk(tree.Node):

@@ -60,7 +60,7 @@ class Limits(NamedTuple):
 _FETCH = one_line("""
     -- NULL if the cover is too large. Then the server has read no more than the limit, and sends nothing.
     SELECT CASE WHEN count(*) <= {rows} AND total(size) <= {bytes}
-        THEN (SELECT coalesce(group_concat({row}), '') FROM {source}) END AS r
+        THEN (SELECT coalesce(group_concat({row}, char(44, 10)), '') FROM {source}) END AS r
     FROM (SELECT {size} AS size FROM {source} LIMIT {rows} + 1)
 """)
 # The same for at most one row. To compile a query is most of the server's work for it.
@@ -112,6 +112,15 @@ class Layout:
             names.add(fold(column.name))
         return None if index.partial else tuple(sorted(names))
 
+    @cached_property
+    def last_row(self) -> Cover:
+        """The row that SQLite's next key follows. Also the row -1: a hook cannot tell that key from none."""
+        key = quote_name(self.keys[0][0])
+        return Cover(
+            self.name,
+            condition=f"WHERE {key} IN (-1, (SELECT max({key}) FROM {quote_name(self.name)}))",
+        )
+
     def is_text(self, name: str) -> bool:
         """Return whether a column turns numbers into texts."""
         column = self.table.column(name)
@@ -125,7 +134,7 @@ class Layout:
                 yield Cover(self.name, key, values)
 
     def fetch_query(self, cover: Cover, limits: Limits, *, long_reals: bool) -> str:
-        """Return the query for the rows of a cover, as JSON arrays with commas between them."""
+        """Return the query for the rows of a cover, as JSON arrays with a comma and a line break between them."""
         template = _FETCH_BY_KEY if cover.columns in self.keys else _FETCH
         row = self._packed_with_long_reals if long_reals else self._packed
         return template.format(row=row, size=self._size, source=cover.source, **limits._asdict())

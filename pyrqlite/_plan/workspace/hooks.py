@@ -63,7 +63,7 @@ class Hooks:
                 self._hooked(trigger, layout),
             ]
         for number, (event, body) in enumerate(self._for_constraints(layout)):
-            name = quote_name(f"{INTERNAL_PREFIX}hook_{number}_{layout.name}")
+            name = _hook_name(layout, number)
             statements.append(
                 f"CREATE TRIGGER {name} {event} ON {quote_name(layout.name)} BEGIN SELECT {body}; END"
             )
@@ -179,6 +179,37 @@ class Hooks:
         ]
         text = splice(trigger.sql[node.start : node.stop], edits)
         return self._call(Hook(scans.all, is_check=False), scans.arguments), text
+
+
+def removal(layout: Layout, statements: Sequence[str]) -> Iterator[str]:
+    """Yield the DDL that undoes these statements of `Hooks.triggers`."""
+    own = layout.table.triggers
+    for trigger in own:
+        yield from (f"DROP TRIGGER {quote_name(trigger.name)}", trigger.sql)
+    for number in range(len(statements) - 2 * len(own)):
+        yield f"DROP TRIGGER {_hook_name(layout, number)}"
+
+
+def _hook_name(layout: Layout, number: int) -> str:
+    return quote_name(f"{INTERNAL_PREFIX}hook_{number}_{layout.name}")
+
+
+def can_make_keys(layout: Layout, *, is_new: bool) -> bool:
+    """Return whether an automatic key needs no more than the table's last row, or all rows if that `is_new`."""
+    table = layout.table
+    if any(layout.keys[0][0] in key.columns for key in table.foreign_keys):
+        return False  # no hook sees the key in time to ask for its parent
+    # Such a trigger runs after the hook, and may delete the last row.
+    writes_before = any(
+        isinstance(each, tree.CreateTrigger)
+        and each.timing != "AFTER"
+        and any(isinstance(step, tree.Write) for step in each.body)
+        for each in (trigger.definition for trigger in table.triggers if trigger.fires_on("INSERT"))
+    )
+    has_other_keys = any(
+        layout.keys[0][0] in table.depends_on(each) for each in table.unique_indexes
+    )
+    return is_new or not (table.autoincrement or writes_before or has_other_keys)
 
 
 def is_search_index(table: Table | None) -> bool:

@@ -9,11 +9,13 @@ from typing import NamedTuple
 
 from pyrqlite._plan.clauses import Cells, column_of, has_subquery, inserted_rows
 from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
+from pyrqlite._plan.footprint import footprint
 from pyrqlite._plan.regions import EVERYTHING
+from pyrqlite._plan.workspace.alike import check_alike
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer, Row
 from pyrqlite._plan.workspace.hooks import is_search_index
 from pyrqlite._plan.workspace.scans import Scan, Scans
-from pyrqlite._plan.workspace.writes import check_write, resolutions_of
+from pyrqlite._plan.workspace.writes import check_resolutions, check_write, resolutions_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
@@ -51,6 +53,7 @@ class WorkspacePlan:
     """A statement that can run in the workspace."""
 
     text: str
+    schema: Schema
     scans: Sequence[Scan]
     shows: Shows = Shows.ROWS
     target: Layout | None = None  # None for a query
@@ -81,7 +84,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     except RecursionError:
         raise NeedsServer("its queries are nested too deeply") from None
     if isinstance(node, tree.Query):
-        return WorkspacePlan(statement.text, scans.all)
+        return WorkspacePlan(statement.text, schema, scans.all)
     if not isinstance(node, tree.Write):
         raise NeedsServer("it is neither a query nor a write of rows")
     target = layouts[node.target.name.folded]
@@ -101,6 +104,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     has_side_effects = bool(triggers) or len(written) > 1
     return WorkspacePlan(
         statement.text,
+        schema,
         scans.all,
         shows,
         target,
@@ -110,6 +114,37 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
         allows_one_row=scans.target is not None and not all(map(_only_adds, steps)),
         plain_rows=() if triggers else _plain_rows(node, target.table, schema),
         counts_all=len(tables) == len(written) and (shows is Shows.ROWS or not has_side_effects),
+    )
+
+
+def plan_on_new_tables(statement: Statement, schema: Schema) -> WorkspacePlan:
+    """Return the plan of a statement all of whose tables the transaction has made. Raises NeedsServer.
+
+    Both SQLites have all their rows, the same rowids and no statistics. So it may depend on the order of rows.
+    """
+    node, layouts, found = statement.tree, layouts_of(schema), footprint(statement, schema)
+    check_alike(node)
+    if found is None or not found.is_direct:
+        raise NeedsServer(
+            "it uses a view, a trigger or WITH in a way that the driver cannot follow"
+        )
+    names = {each.name.folded for each in node.walk(tree.Table)} | found.read | found.written
+    scans = [Scan(layouts[name]) for name in sorted(names)]
+    if not isinstance(node, tree.Write):
+        return WorkspacePlan(statement.text, schema, scans)
+    if isinstance(node, tree.Update | tree.Delete) and node.limit:
+        raise NeedsServer("not every SQLite allows its LIMIT")
+    target = layouts[node.target.name.folded]
+    check_resolutions(node, target.table)
+    return WorkspacePlan(
+        statement.text,
+        schema,
+        scans,
+        Shows.ROWS,
+        target,
+        [target],
+        may_replace=True,
+        counts_all=True,
     )
 
 

@@ -6,7 +6,7 @@ from pyrqlite._plan.workspace.covers import Layout, NeedsServer
 from pyrqlite._plan.workspace.scans import Scans
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Table
+from pyrqlite._sql.schema import ROWID_NAMES, Table
 
 # After such an error, more or less than the statement is undone.
 PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
@@ -15,13 +15,18 @@ PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
 def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
     """Raise NeedsServer if a write cannot run in the workspace."""
     table = layout.table
-    if not {write.resolution, *resolutions_of(table)}.isdisjoint(PARTIAL_RESOLUTIONS):
-        raise NeedsServer("it resolves conflicts by ROLLBACK or FAIL")
+    check_resolutions(write, table)
     assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}
     if any(map(table.is_rowid, assigned)):  # no trigger for UPDATE OF would notice
         raise NeedsServer("it sets a rowid")
     if depends_on_order(table, assigned, scans):
         raise NeedsServer("its effect may depend on the order of rows")
+
+
+def check_resolutions(write: tree.Write, table: Table) -> None:
+    """Raise NeedsServer if an error may undo more or less than the write."""
+    if not {write.resolution, *resolutions_of(table)}.isdisjoint(PARTIAL_RESOLUTIONS):
+        raise NeedsServer("it resolves conflicts by ROLLBACK or FAIL")
 
 
 def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
@@ -37,6 +42,25 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
     unique = unique.union(*map(table.depends_on, table.unique_indexes))
     reads_itself = sum(scan.layout.table is table for scan in scans.all) > 1
     return bool(assigned) and (reads_itself or not unique.isdisjoint(assigned))
+
+
+def keeps_rows(ddl: tree.Node) -> bool:
+    """Return whether the rows that the server has without this DDL can still be loaded after it."""
+    match ddl:
+        case tree.AlterTable(action="ADD COLUMN"):  # they get its DEFAULT
+            return all(name.folded not in ROWID_NAMES for name in ddl.walk(tree.Name))
+        case tree.Drop(kind):
+            return kind != "table"
+    return isinstance(ddl, tree.CreateIndex | tree.CreateTrigger | tree.CreateView)
+
+
+def redefined_table(ddl: tree.Node) -> str | None:
+    """Return the table, folded, whose rows on the server are of no use after this DDL."""
+    return (
+        ddl.name.folded
+        if isinstance(ddl, tree.AlterTable | tree.Drop) and not keeps_rows(ddl)
+        else None
+    )
 
 
 def resolutions_of(table: Table) -> set[str]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pyrqlite._engine.batch import make_batch
+from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, check_key_taken
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.prepare import Prepared
@@ -16,14 +16,13 @@ from pyrqlite._engine.transaction.steps import Observation, Write
 from pyrqlite._engine.transaction.total_changes import needs_count
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.workspace import Run, Workspace
-from pyrqlite._plan.access import Access
+from pyrqlite._plan.access import DEFINITION, Access, FindAccess
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.workspace.covers import NeedsServer
-from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan
+from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, plan_on_new_tables
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.messages import item
+from pyrqlite._protocol.messages import Result, item
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import SerializationError
 
 if TYPE_CHECKING:
     from pyrqlite._engine.transaction.workspace.sandbox import Attempt
@@ -39,9 +38,9 @@ def read_locally(
 
     At READ COMMITTED the caller decides what is validated.
     """
-    workspace, plan = _enter(transaction, prepared)
+    workspace, plan = yield from _enter(transaction, prepared)
     is_serializable = transaction.history.isolation is Isolation.SERIALIZABLE
-    observation = _observation(prepared, access) if is_serializable else None
+    observation = _observation(workspace, prepared, access) if is_serializable else None
     # Who has waited for a lock has to see what its last holder has written.
     is_current = prepared.original.locks or not is_serializable
     attempt = yield from _run(
@@ -59,11 +58,14 @@ def write_locally(
     keyed: KeyedRows,
 ) -> Flow[Outcome]:
     """Add a write with its result in the workspace. Raises NeedsServer, and the write's own error."""
-    workspace, plan = _enter(transaction, prepared)
+    workspace, plan = yield from _enter(transaction, prepared)
     if not plan.counts_all and needs_count(session, write, keyed.plan):
         # The count tells how many rows its triggers have found.
         plan = replace(plan, shows=Shows.ROWS, counts_all=True)
-    run = Run(plan, prepared.rows, _observation(prepared, write.access), keyed.keys or range(0))
+    run = Run(
+        plan, prepared.rows, _observation(workspace, prepared, write.access), keyed.keys or range(0)
+    )
+    workspace.keep_for_retry(write, run)
     is_certain = bool(keyed.keys) and plan.accepts_all(prepared.rows)
     if len(prepared.rows) > _MOST_RUNS and not is_certain:
         raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
@@ -85,33 +87,63 @@ def write_locally(
             check_key_taken(keyed, error)
             raise error
         outcome = _outcome_of_write(attempt)
+    write.find_access = _find_access(workspace, prepared, write.access)
     write.is_local = write.is_ordinary = True
     transaction.add(write)
     return outcome
 
 
-def _enter(transaction: Transaction, prepared: Prepared) -> tuple[Workspace, WorkspacePlan]:
+def define_locally(
+    session: Session, transaction: Transaction, write: Write, prepared: Prepared
+) -> Flow[Outcome]:
+    """Add DDL that uses only tables which the transaction has made. Raises NeedsServer."""
+    if write.definition is None or not prepared.is_single:
+        raise NeedsServer("only the server can run it")
+    if session.has_conflicted:  # perhaps since the server refuses this statement
+        raise NeedsServer("the last transaction has had a conflict")
     workspace = transaction.workspace(prepared.schema)
-    plan = prepared.completed.of(prepared.frozen, workspace.schema).workspace
-    if isinstance(plan, str):
-        raise NeedsServer(plan)
-    return workspace, plan
+    workspace.raise_limits(transaction.dry_runs.rows)
+    yield from transaction.abort_on_conflict(workspace.define(write.definition))
+    write.items = [item(write.definition.text, prepared.values)]
+    write.access, write.find_access = DEFINITION, lambda _: DEFINITION
+    write.is_local = write.is_ordinary = write.is_certain = True
+    write.is_volatile = False
+    transaction.add(write)
+    return Batch(write.items, counts_rows=False, makes_rowid=False).outcome(
+        [Result(None, [], [], 0, 0, None)]
+    )
+
+
+def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace, WorkspacePlan]]:
+    workspace, history = transaction.workspace(prepared.schema), transaction.history
+    schema = (history.changes_schema and prepared.schema) or workspace.schema
+    plan = prepared.completed.of(prepared.frozen, schema)
+    if not isinstance(plan.workspace, str):
+        return workspace, plan.workspace
+    if history.changes_schema and not history.has_pragma:  # ANALYZE would change the server's plans
+        whole = yield from transaction.abort_on_conflict(workspace.whole_tables())
+        if plan.access.wide.tables <= whole:
+            return workspace, plan_on_new_tables(prepared.frozen, schema)
+    raise NeedsServer(plan.workspace)
+
+
+def _find_access(workspace: Workspace, prepared: Prepared, access: Access) -> FindAccess:
+    if access.tables and workspace.schema.tables.keys().isdisjoint(access.tables):
+        return lambda _: access  # the server's schemas lack its tables
+    return partial(prepared.completed.access_for, prepared.given)
 
 
 def _run(
     transaction: Transaction, workspace: Workspace, run: Run, is_current: bool
 ) -> Flow[Attempt]:
-    try:
-        return (yield from workspace.run(run, is_current=is_current))
-    except SerializationError as error:
-        yield from transaction.abort(error)
-        raise
+    workspace.raise_limits(transaction.dry_runs.rows)
+    return transaction.abort_on_conflict(workspace.run(run, is_current=is_current))
 
 
-def _observation(prepared: Prepared, access: Access) -> Observation:
+def _observation(workspace: Workspace, prepared: Prepared, access: Access) -> Observation:
     plan = prepared.completed
     is_ordered = isinstance(plan, ReadPlan) and plan.is_ordered
-    find_access = partial(plan.access_for, prepared.given)
+    find_access = _find_access(workspace, prepared, access)
     return Observation.local(prepared.original.text, find_access, access, is_ordered=is_ordered)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from pyrqlite._plan.packed_read import unpack_rows
 from pyrqlite._plan.workspace.covers import Cover, Layout, Limits, NeedsServer, Row
@@ -10,18 +10,34 @@ from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.statement import parse_once
+from pyrqlite._transport.io import Flow, Sleep
 
 # Beyond these, a dry run is cheaper. The covers of one request share the second.
 _OF_ONE_COVER = Limits(rows=2000, bytes=1 << 20)
 _OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
+_LARGEST_SCALE = 64
+_CHARACTERS_AT_ONCE = 1 << 18
 # For a row that no write has asked for yet.
 IN_PASSING = Limits(rows=1, bytes=8192)
 
 
-def limits_for(covers: int) -> Limits:
+def scale_for(cost: int) -> int:
+    """Return by how much the limits grow once dry runs have cost as much as a fetch of so many rows."""
+    scale = 1
+    while cost >= 4 * scale * _OF_ONE_COVER.rows:
+        scale *= 4
+    return scale
+
+
+def limits_for(covers: int, scale: int = 1) -> Limits:
     """Return the limits for each of so many covers in one request."""
     shares = (total // covers for total in _OF_ONE_REQUEST)
-    return Limits(*map(min, _OF_ONE_COVER, shares))
+    return Limits(
+        *(
+            min(pair) * min(scale, _LARGEST_SCALE)
+            for pair in zip(_OF_ONE_COVER, shares, strict=True)
+        )
+    )
 
 
 def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> Item:
@@ -35,6 +51,40 @@ def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capab
 
 def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
     """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
+    return unpack_rows(_texts(cover, result))
+
+
+def unpack_covers(
+    covers: Iterable[Cover], results: Iterable[Result]
+) -> Flow[dict[Cover, list[Row] | str]]:
+    """Return the rows of each cover, or why there are none. Other tasks get their turns meanwhile."""
+    found: dict[Cover, list[Row] | str] = {}
+    work = 0
+    for cover, result in zip(covers, results, strict=False):
+        rows: list[Row] = []
+        try:
+            for part in _parts(_texts(cover, result)):
+                rows += unpack_rows([part])
+                if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
+                    work = 0
+                    yield Sleep(0)
+            found[cover] = rows
+        except NeedsServer as reason:
+            found[cover] = str(reason)
+    return found
+
+
+def _parts(texts: Iterable[str]) -> Iterator[str]:
+    """Cut texts between their rows. JSON has no line break inside a value."""
+    for text in texts:
+        start = 0
+        while (stop := text.find(",\n", start + _CHARACTERS_AT_ONCE)) >= 0:
+            yield text[start:stop]
+            start = stop + 2
+        yield text[start:]
+
+
+def _texts(cover: Cover, result: Result) -> list[str]:
     if result.error is not None:
         raise NeedsServer(f"the rows of {cover.table} cannot be fetched: {result.error}")
     texts = [text for (text,) in result.values]
@@ -42,4 +92,4 @@ def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
         raise NeedsServer(f"it uses too many rows of {cover.table}, or too large ones")
     if any("\ufffd" in text for text in texts):
         raise NeedsServer(f"a text in {cover.table} may not be valid UTF-8")
-    return unpack_rows(texts)
+    return texts

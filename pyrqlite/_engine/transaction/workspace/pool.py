@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from pyrqlite._plan.workspace.plan import layouts_of
 from pyrqlite._sql.schema import Schema
 
 if TYPE_CHECKING:
@@ -26,7 +25,7 @@ def take_sandbox(schema: Schema, encoding: str) -> Sandbox:
     except IndexError:
         from pyrqlite._engine.transaction.workspace.sandbox import Sandbox  # it imports apsw
 
-        return Sandbox(schema, layouts_of(schema), encoding)
+        return Sandbox(schema, encoding)
 
 
 def give_back(schema: Schema, encoding: str, sandbox: Sandbox) -> None:

@@ -17,19 +17,23 @@ from typing import Any, NamedTuple
 
 import apsw
 
+from pyrqlite._engine.transaction.workspace.ddl import Effect, run_ddl
+from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._plan.workspace import alike, hooks
 from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer, Row, SandboxLost
-from pyrqlite._plan.workspace.plan import Layouts, WorkspacePlan
+from pyrqlite._plan.workspace.plan import WorkspacePlan, layouts_of
 from pyrqlite._plan.workspace.scans import Link, Scan
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
+from pyrqlite._sql.statement import Statement
 from pyrqlite.types import Value
 
-# A scan by more values would be a larger request than a dry run.
+# A scan by more values takes the whole table.
 _MOST_COVERS = 2000
 # A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
 _MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
+_ROWS_AT_ONCE = 2000  # that are loaded
 _NO_ROWID = -(2**63)
 
 
@@ -58,6 +62,7 @@ class Attempt:
         default_factory=list
     )  # implicit ones, with their tables
     ticks: int = 0
+    shows_next_key: bool = False  # a new rowid of its target follows from the other rows
 
     @property
     def told(self) -> Sequence[tuple[Any, ...]]:
@@ -70,6 +75,16 @@ class Attempt:
         return [(self.count, self.changes, total, self.rowid, self.has_implicit_rowid), *self.rows]
 
 
+class _Definitions:
+    """The schema of a sandbox between two DDL statements, and the hooks that it has for it."""
+
+    def __init__(self, schema: Schema) -> None:
+        self.schema, self.layouts = schema, layouts_of(schema)
+        self.hooks = hooks.Hooks(schema, self.layouts.__getitem__)
+        # The tables that are prepared for writes, in order, with the DDL for it.
+        self.hooked: dict[str, list[str]] = {}
+
+
 class _Savepoint(NamedTuple):
     """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, and the hooks."""
 
@@ -77,26 +92,34 @@ class _Savepoint(NamedTuple):
     loaded: int
     hooked: int
     stale: Mapping[str, frozenset[str] | None]
+    definitions: _Definitions
+    made: frozenset[str]
+    lost: str
 
 
 class Sandbox:
     """The SQLite of one transaction at a time. It is always inside a transaction, which is never committed."""
 
-    def __init__(self, schema: Schema, layouts: Layouts, encoding: str) -> None:
+    def __init__(self, schema: Schema, encoding: str) -> None:
         copy = copy_schema(schema, encoding, cached_statements=200)
-        self._sqlite, self._layouts = copy.connection, layouts
+        self._sqlite = copy.connection
         self._enforces_foreign_keys = schema.enforces_foreign_keys
-        self._hooks = hooks.Hooks(schema, layouts.__getitem__)
+        self._definitions = self._committed = _Definitions(schema)
         self._attempt: Attempt | None = None
         # These dicts keep their order, so that a savepoint is a length.
         self._held: dict[Cover, None] = {}
         self._loaded: dict[
             tuple[Value, ...], None
         ] = {}  # a row is loaded once: it may have been deleted since
-        self._hooked: dict[
-            str, list[str]
-        ] = {}  # the tables that are prepared for writes, with the DDL for it
-        self._lasting_hooks = 0  # how many of them were made outside of a transaction
+        self._lasting_hooks = 0  # so many tables were prepared outside of a transaction
+        self._progress: dict[Cover, int] = {}  # the loaded rows of covers that are here in part
+        self._last_keys: dict[
+            str, Any
+        ] = {}  # the server's largest key of a table; None without rows
+        # The tables that the transaction has made. Nobody else can write to them, so they need no covers.
+        self._made: frozenset[str] = frozenset()
+        self._lost = ""  # why it does not have the schema of the transaction
+        self._is_complete = copy.is_complete
         # The columns of the covers of each table, to find a wider one.
         self._shapes: dict[str, set[tuple[str, ...]]] = {}
         # Tables that only the server has written, with the columns that it has set; None for new rows.
@@ -127,19 +150,66 @@ class Sandbox:
         """Forget all rows. The hooks stay for the next transaction."""
         if self._sqlite.in_transaction:
             self._sqlite.execute("ROLLBACK")
-        for statements in [*self._hooked.values()][self._lasting_hooks :]:
+        self._definitions, self._made, self._lost = self._committed, frozenset(), ""
+        self._progress, self._last_keys = {}, {}
+        for statements in [*self._definitions.hooked.values()][self._lasting_hooks :]:
             self._sqlite.execute(";".join(statements))
-        self._lasting_hooks = len(self._hooked)
+        self._lasting_hooks = len(self._definitions.hooked)
         self._held, self._loaded, self._shapes, self._savepoints = {}, {}, {}, []
         self._stale = self._incomplete
         self._sqlite.execute("BEGIN")
+
+    # DDL
+
+    def define(self, statement: Statement, *, is_accepted: bool) -> Effect:
+        """Run DDL. Raises NeedsServer unless it `is_accepted`: part of the transaction, whatever happens here."""
+        try:
+            if self._lost or not self._is_complete:
+                raise NeedsServer(self._lost or "the client's SQLite cannot read all of the schema")
+            self._use(self._definitions.schema)
+            effect = run_ddl(self._sqlite, statement, self.whole_tables, is_accepted=is_accepted)
+        except NeedsServer as reason:
+            if not is_accepted:
+                raise
+            self._lost = self._lost or f"only the server can run earlier DDL ({reason})"
+            return Effect()
+        self._made = self._made - effect.stale | effect.made
+        self._stale = {name: each for name, each in self._stale.items() if name not in effect.made}
+        self.mark_stale(dict.fromkeys(effect.stale))
+        return effect
+
+    @property
+    def whole_tables(self) -> frozenset[str]:
+        """The tables that the transaction has made, and all of whose writes have run here."""
+        return self._made.difference(self._stale)
+
+    def describe(self) -> list[str]:
+        """Return the answers to SCHEMA_QUERIES. Raises NeedsServer."""
+        if self._lost:
+            raise NeedsServer(self._lost)
+        self._use(self._definitions.schema)
+        try:
+            return [self._sqlite.execute(query).get for query in SCHEMA_QUERIES]
+        except apsw.Error as error:
+            raise NeedsServer(str(error)) from None
+
+    def _use(self, schema: Schema) -> None:
+        """Remove all hooks. The next ones are for this schema."""
+        old = self._definitions
+        for name, statements in old.hooked.items():
+            self._sqlite.execute(";".join(hooks.removal(old.layouts[name], statements)))
+        self._definitions = _Definitions(schema)
 
     # Statements
 
     def run(self, plan: WorkspacePlan, rows: Sequence[Row], reserved: range = range(0)) -> Attempt:
         """Run a statement once for each row of values: all or nothing. Raises NeedsServer."""
+        if self._lost:
+            raise NeedsServer(self._lost)
+        if plan.schema is not self._definitions.schema:
+            self._use(plan.schema)
         for layout in plan.written:
-            if layout.name not in self._hooked:
+            if layout.name not in self._definitions.hooked:
                 self._add_hooks(layout)
         attempt = Attempt(plan, reserved)
         for values in rows if plan.scans else ():
@@ -168,7 +238,9 @@ class Sandbox:
         attempt.total_changes = sqlite.total_changes() - before
         if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
             target = attempt.plan.target
-            attempt.has_implicit_rowid = bool(target and target.implicit_rowid)
+            attempt.has_implicit_rowid = bool(
+                target and target.implicit_rowid and not attempt.shows_next_key
+            )
             attempt.rowid = None if attempt.has_implicit_rowid else rowid
         if attempt.with_automatic_keys:
             self.mark_stale(dict.fromkeys(attempt.with_automatic_keys))
@@ -199,18 +271,18 @@ class Sandbox:
     def _add_hooks(self, layout: Layout) -> None:
         if layout.name in self._incomplete:
             raise NeedsServer(f"the client's SQLite cannot read all definitions of {layout.name}")
-        statements = self._hooks.triggers(layout)
+        statements = self._definitions.hooks.triggers(layout)
         try:
             with self._sqlite:
                 self._sqlite.execute(";".join(statements))
         except apsw.Error as error:
             raise NeedsServer(str(error)) from None
-        self._hooked[layout.name] = statements
+        self._definitions.hooked[layout.name] = statements
 
     def _move_new_rows(self, rowids: Iterable[tuple[str, int]]) -> None:
         """Give new rows implicit rowids that come after those of all rows on the server."""
         for name, rowid in rowids:
-            layout = self._layouts[name]
+            layout = self._definitions.layouts[name]
             column = layout.implicit_rowid
             with self._without_actions(layout):
                 self._sqlite.execute(
@@ -222,7 +294,7 @@ class Sandbox:
 
     def _on_hook(self, number: Any, *values: Any) -> None:
         if (attempt := self._attempt) is not None:
-            scans, is_check = self._hooks.all[number]
+            scans, is_check = self._definitions.hooks.all[number]
             self._look(attempt, scans, values, attempt.checked if is_check else attempt.read)
 
     def _refuse(self, reason: Any, *_: Any) -> None:
@@ -231,18 +303,43 @@ class Sandbox:
         self._attempt.refusal = self._attempt.refusal or reason
 
     def _on_automatic_key(self, name: Any) -> None:
-        """Allow it only where the key goes nowhere, as in an audit table that a trigger fills."""
-        if (attempt := self._attempt) is not None:
-            layout, target = self._layouts[name], attempt.plan.target
-            if (target and target.name == name) or any(
-                t.fires_on("INSERT") for t in layout.table.triggers
-            ):
+        """Allow it where the server will make the same key, or where that goes nowhere, as in an audit table."""
+        if (attempt := self._attempt) is None:
+            return
+        layout, target = self._definitions.layouts[name], attempt.plan.target
+        if (target and target.name == name) or (name in self._made and name not in self._stale):
+            if not hooks.can_make_keys(layout, is_new=name in self._made):
                 self._refuse(f"the server makes the keys of {name}")
+            self._need_next_key(attempt, layout)
+        elif any(each.fires_on("INSERT") for each in layout.table.triggers):
+            self._refuse(f"the server makes the keys of {name}")
+        else:
             attempt.with_automatic_keys.add(name)
 
     def _on_new_rowid(self, name: Any, rowid: Any) -> None:
-        if self._attempt is not None:
-            self._attempt.new_rowids.append((name, rowid))
+        if (attempt := self._attempt) is None:
+            return
+        target = attempt.plan.target
+        if name not in self._made:
+            attempt.new_rowids.append((name, rowid))
+        elif name not in self._stale or (target and target.name == name):
+            self._need_next_key(attempt, self._definitions.layouts[name])
+
+    def _need_next_key(self, attempt: Attempt, layout: Layout) -> None:
+        """Ask for the rows with which SQLite makes the same rowid here as on the server."""
+        name, target = layout.name, attempt.plan.target
+        attempt.read.add(name)
+        attempt.shows_next_key |= bool(target and target.name == name)
+        key = quote_name(layout.implicit_rowid or layout.keys[0][0])
+        largest = self._sqlite.execute(f"SELECT max({key}) FROM {quote_name(name)}").get
+        if name in self._stale or SEQUENCES in self._stale or (largest or 0) >= LARGEST_KEY:
+            self._refuse(f"only the server knows the next key of {name}")
+        elif name in self._made or Cover(name) in self._held:
+            return
+        elif layout.last_row not in self._held:
+            attempt.missing[layout.last_row] = None
+        elif (last := self._last_keys[name]) is not None and (largest is None or largest < last):
+            attempt.missing[Cover(name)] = None  # the last row is deleted
 
     def _on_tick(self) -> bool:
         if self._attempt is None:
@@ -263,7 +360,7 @@ class Sandbox:
                 tables.add(scan.layout.name)
                 covers = found[scan] = self._covers(scan, values, found)
                 missing = [cover for cover in covers if not self._holds(attempt, cover)]
-                if missing and scan.condition:
+                if missing and scan.condition and not self._added_columns(scan.layout):
                     given = tuple([each.value(values) for each in scan.arguments])
                     cover = Cover(
                         scan.layout.name, (), given, scan.condition, tuple(map(type, given))
@@ -274,7 +371,7 @@ class Sandbox:
             attempt.refusal = attempt.refusal or str(reason)
 
     def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
-        columns, choices = tuple(sorted(scan.terms)), []
+        columns, choices = tuple(sorted(scan.terms.keys() - self._added_columns(scan.layout))), []
         for name in columns:
             term = scan.terms[name]
             if isinstance(term, Link):
@@ -285,8 +382,13 @@ class Sandbox:
                 raise NeedsServer("it compares a text with a REAL")  # '1.0' is not '1'
             choices.append([value for value in dict.fromkeys(found) if value is not None])
         if prod(map(len, choices)) > _MOST_COVERS:
-            raise NeedsServer(f"it uses more than {_MOST_COVERS} values of {scan.layout.name}")
+            return [Cover(scan.layout.name)]
         return [Cover(scan.layout.name, columns, each) for each in product(*choices)]
+
+    def _added_columns(self, layout: Layout) -> list[str]:
+        """Return the columns that the server does not have yet. No fetch can name them."""
+        old = self._committed.schema.tables.get(layout.name, layout.table)
+        return [fold(column.name) for column in layout.table.columns[len(old.columns) :]]
 
     def _values_in(self, covers: Iterable[Cover], column: str) -> Iterator[Value]:
         for cover in covers:
@@ -301,8 +403,13 @@ class Sandbox:
             return True
         if cover.table in self._stale:
             self._check_unchanged(cover)
-        return cover in self._held or any(
-            cover.reduced_to(columns) in self._held for columns in self._shapes.get(cover.table, ())
+        return (
+            cover in self._held
+            or cover.table in self._made
+            or any(
+                cover.reduced_to(columns) in self._held
+                for columns in self._shapes.get(cover.table, ())
+            )
         )
 
     def _check_unchanged(self, cover: Cover) -> None:
@@ -311,7 +418,7 @@ class Sandbox:
         if (
             changed is None
             or not cover.columns
-            or not {*self._layouts[cover.table].columns} - changed >= {*cover.columns}
+            or not {*self._definitions.layouts[cover.table].columns} - changed >= {*cover.columns}
             or [*self._values_in([cover], cover.columns[0])]
         ):
             raise NeedsServer(
@@ -326,13 +433,25 @@ class Sandbox:
             stale[name] = None if before is None or columns is None else before | columns
         self._stale = stale
 
-    def load(self, cover: Cover, rows: Iterable[Row]) -> None:
-        """Store the server's rows of a cover. Raises SandboxLost if they do not fit those that are here."""
-        table = cover.table
-        layout, new = self._layouts[table], []
+    def load(self, cover: Cover, rows: Sequence[Row]) -> bool:
+        """Store some more of the server's rows of a cover, and return whether that was all.
+
+        Raises SandboxLost if they do not fit those that are here.
+        """
+        layout, start = self._committed.layouts[cover.table], self._progress.pop(cover, 0)
+        self._insert(layout, rows[start : start + _ROWS_AT_ONCE])
+        if start + _ROWS_AT_ONCE < len(rows):
+            self._progress[cover] = start + _ROWS_AT_ONCE
+            return False
         self._held[cover] = None
         if not cover.condition:
-            self._shapes.setdefault(table, set()).add(cover.columns)
+            self._shapes.setdefault(cover.table, set()).add(cover.columns)
+        elif layout.table.rowid_column and cover == layout.last_row:
+            self._last_keys[cover.table] = max(map(layout.identity, rows))[1] if rows else None
+        return True
+
+    def _insert(self, layout: Layout, rows: Iterable[Row]) -> None:
+        table, new = layout.name, []
         for row in rows:
             if (identity := layout.identity(row)) not in self._loaded:
                 self._loaded[identity] = None
@@ -341,7 +460,7 @@ class Sandbox:
         if not new:
             return
         try:
-            with self._without_actions(layout):
+            with self._without_actions(self._definitions.layouts[table]):
                 self._sqlite.executemany(layout.insert, new)
         except (apsw.Error, NeedsServer) as error:
             raise SandboxLost(f"the rows of {table} cannot be copied: {error}") from None
@@ -370,7 +489,15 @@ class Sandbox:
         """Set a savepoint."""
         self._sqlite.execute(f"SAVEPOINT s{len(self._savepoints)}")
         self._savepoints.append(
-            _Savepoint(len(self._held), len(self._loaded), len(self._hooked), self._stale)
+            _Savepoint(
+                len(self._held),
+                len(self._loaded),
+                len(self._definitions.hooked),
+                self._stale,
+                self._definitions,
+                self._made,
+                self._lost,
+            )
         )
 
     def release(self, depth: int) -> None:
@@ -382,10 +509,13 @@ class Sandbox:
         """Undo all after a savepoint, which stays."""
         self._sqlite.execute(f"ROLLBACK TO s{depth}")
         del self._savepoints[depth + 1 :]
-        held, loaded, hooked, self._stale = self._savepoints[depth]
+        held, loaded, hooked, self._stale, self._definitions, self._made, self._lost = (
+            self._savepoints[depth]
+        )
+        self._progress = {}
         _truncate(self._held, held)
         _truncate(self._loaded, loaded)
-        for statements in [*self._hooked.values()][hooked:]:
+        for statements in [*self._definitions.hooked.values()][hooked:]:
             self._sqlite.execute(";".join(statements))
 
 

@@ -7,30 +7,39 @@ put off, repairs the sandbox after an interruption, and validates the transactio
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypeVar
 
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import Session, send_query
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import Digest, Observation, conflict
-from pyrqlite._engine.transaction.workspace.fetch import fetch_item, fetched_rows, limits_for
+from pyrqlite._engine.transaction.steps import Digest, Observation, Write, conflict
+from pyrqlite._engine.transaction.workspace.fetch import (
+    fetch_item,
+    limits_for,
+    scale_for,
+    unpack_covers,
+)
 from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
 from pyrqlite._engine.transaction.workspace.seeds import Fetched
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, layouts_of
 from pyrqlite._plan.workspace.regions import existence_of, regions_of
+from pyrqlite._plan.workspace.writes import redefined_table
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.schema import Schema, reachable, schema_from_rows
+from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import OperationalError, SerializationError
 
 if TYPE_CHECKING:
     from pyrqlite._engine.transaction.workspace.sandbox import Attempt, Sandbox
+
+T = TypeVar("T")
 
 # Each level of a join, of triggers or of a cascade is a request.
 _MOST_ROUNDS = 8
@@ -55,17 +64,23 @@ class Run:
     is_undone: bool = False
     # The tables that its last run has looked at.
     tables: frozenset[str] = frozenset()
+    # If a dry run has given its result: what is stale unless it can run here after all.
+    changed: Mapping[str, frozenset[str] | None] | None = None
 
 
 class _Stale(NamedTuple):
     """A write that only the server has run."""
 
     tables: Mapping[str, frozenset[str] | None]
+    run: Run | None = None  # with which it is tried again when the limits grow
 
 
 class _Savepoint(NamedTuple):
     verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
     depth: int
+
+
+_Entry = Run | _Stale | _Savepoint | Statement  # the last is DDL
 
 
 class _Missing(Exception):
@@ -87,12 +102,19 @@ class Workspace:
         self._fetched: dict[Cover, Fetched] = {}
         self._regions: dict[Cover, set[Region]] = {}
         self._refused: dict[Cover, str] = {}  # with the reason
-        self._journal: list[Run | _Stale | _Savepoint] = []
+        self._journal: list[_Entry] = []
         self._savepoints: list[int] = []  # for each one, the length of the journal after it
         self._sandbox: Sandbox | None = None
         # So many entries of the journal are in the sandbox; None if it has anything else.
         self._applied: int | None = 0
         self._work = 0
+        self._loading: tuple[Run, Cover] | None = (
+            None  # a pause has come in the middle of this cover
+        )
+        self._scale = 1  # of the limits for fetches
+        self._retries: dict[Write, Run] = {}  # for the write that is in a dry run
+        # The tables that were ever dropped, altered, or written by the server alone.
+        self._disturbed: set[str | None] = set()
         self._is_closed = False
         # By table: the loaded covers that no result rests on yet, the regions and the earliest time of all its
         # covers, and the tables whose rows may have gone into it.
@@ -106,12 +128,12 @@ class Workspace:
         """Begin the journal with the savepoints that are set, and the writes that only the server has run."""
         start = 0
         for savepoint in history.savepoints:
-            self._journal += [
-                _Stale(each.changed()) for each in history.writes[start : savepoint.writes]
-            ]
+            for write in history.writes[start : savepoint.writes]:
+                self.follow(write)
             self.savepoint()
             start = savepoint.writes
-        self._journal += [_Stale(each.changed()) for each in history.writes[start:]]
+        for write in history.writes[start:]:
+            self.follow(write)
 
     def close(self) -> None:
         """Free the rows."""
@@ -125,6 +147,47 @@ class Workspace:
             if schema is None or schema.user_objects != self.schema.user_objects:
                 raise NeedsServer("the schema has changed")
             self._equal_schema = schema
+
+    # DDL
+
+    def define(self, statement: Statement) -> Flow[None]:
+        """Run DDL, and add it to the journal. Raises NeedsServer, and SerializationError."""
+        yield from self._with_sandbox(
+            lambda sandbox: self._define(sandbox, statement, is_accepted=False)
+        )
+        self._journal.append(statement)
+        self._applied = len(self._journal)
+
+    def _define(self, sandbox: Sandbox, statement: Statement, *, is_accepted: bool) -> None:
+        effect = sandbox.define(statement, is_accepted=is_accepted)
+        for name in effect.made:
+            self._sources[name].update(effect.used)
+
+    def own_schema(self) -> Flow[Schema]:
+        """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
+        answers = yield from self._with_sandbox(lambda sandbox: sandbox.describe())
+        return replace(schema_from_rows(answers), tracked=self.schema.tracked)
+
+    def whole_tables(self) -> Flow[frozenset[str]]:
+        """Return the tables that the transaction has made, and all of whose rows are here."""
+        return self._with_sandbox(lambda sandbox: sandbox.whole_tables)
+
+    def is_intact(self, table: str) -> bool:
+        """Return whether a table is one of the server, and all writes to it were given to the workspace."""
+        return table in self.schema.tables and table not in self._disturbed
+
+    def _with_sandbox(self, action: Callable[[Sandbox], T]) -> Flow[T]:
+        """Call a function at the end of the journal. If that is interrupted, the sandbox is filled anew."""
+        yield from self._catch_up()
+        assert self._sandbox is not None
+        self._applied = None
+        try:
+            result = action(self._sandbox)
+        except NeedsServer:
+            self._applied = len(self._journal)
+            raise
+        self._applied = len(self._journal)
+        return result
 
     # Statements
 
@@ -162,9 +225,31 @@ class Workspace:
         """Add a write whose result is certain. It runs when a later statement needs the sandbox."""
         self._journal.append(run)
 
-    def mark_stale(self, tables: Mapping[str, frozenset[str] | None]) -> None:
-        """Add a write that did not run here: for each table the columns that it may set; None for new rows."""
-        self._journal.append(_Stale(tables))
+    def follow(self, write: Write) -> None:
+        """Add a write that did not run here."""
+        if write.definition is not None:
+            self._journal.append(write.definition)
+            self._disturbed.add(redefined_table(write.definition.tree))
+        else:
+            changed = write.changed()
+            self._journal.append(_Stale(changed, self._retries.pop(write, None)))
+            self._disturbed.update(changed)
+
+    def keep_for_retry(self, write: Write, run: Run) -> None:
+        """Note how to run a write that may have to go to the server."""
+        self._retries = {write: run}
+
+    def raise_limits(self, cost: int) -> None:
+        """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
+        if (scale := scale_for(cost)) == self._scale:
+            return
+        self._scale, self._refused = scale, {}
+        if not any(isinstance(each, _Stale) and each.run for each in self._journal):
+            return
+        groups = [_retried(each) for each in self._journal]
+        self._applied = None
+        self._savepoints = [sum(map(len, groups[:length])) for length in self._savepoints]
+        self._journal = [entry for group in groups for entry in group]
 
     def _run_with_fetches(self, run: Run) -> Flow[Attempt]:
         rounds = 0
@@ -185,11 +270,13 @@ class Workspace:
         assert sandbox is not None
         self._applied = None
         try:
+            if self._loading and self._loading[0] is run and self._loading[1] in self._fetched:
+                self._load(sandbox, *self._loading)
             while (attempt := sandbox.run(run.plan, run.rows, run.reserved)).missing:
                 if unknown := [cover for cover in attempt.missing if not self._is_at_hand(cover)]:
                     raise _Missing(unknown)
                 for cover in attempt.missing:
-                    self._load(sandbox, cover)
+                    self._load(sandbox, run, cover)
         except SandboxLost:
             raise
         except (_Missing, NeedsServer):
@@ -197,13 +284,15 @@ class Workspace:
             raise
         return attempt
 
-    def _load(self, sandbox: Sandbox, cover: Cover) -> None:
+    def _load(self, sandbox: Sandbox, run: Run, cover: Cover) -> None:
         if self._work > _WORK_BEFORE_PAUSE:
             raise _Missing
         rows = self._fetched[cover].rows
-        sandbox.load(cover, rows)
+        self._loading = None if sandbox.load(cover, rows) else (run, cover)
         self._unshown[cover.table].add(cover)
         self._work += len(rows)
+        if self._loading:
+            raise _Missing
 
     # The journal
 
@@ -218,7 +307,7 @@ class Workspace:
                 self._sandbox = take_sandbox(self.schema, self._encoding)
             if self._applied is None:
                 self._sandbox.reset()
-                self._applied = 0
+                self._applied, self._loading = 0, None
             if (place := self._applied) == len(self._journal):
                 return
             entry = self._journal[place]
@@ -232,17 +321,21 @@ class Workspace:
                 assert isinstance(entry, Run)
                 if entry.told is not None:  # it could run before others changed its rows
                     raise self._conflict(entry) from None
-                self._journal[place] = _Stale({each.name: None for each in entry.plan.written})
+                changed = entry.changed or {each.name: None for each in entry.plan.written}
+                self._journal[place] = _Stale(changed, entry)
 
-    def _apply(self, sandbox: Sandbox, entry: Run | _Stale | _Savepoint) -> None:
+    def _apply(self, sandbox: Sandbox, entry: _Entry) -> None:
         self._work += _WORK_OF_STATEMENT
         if self._work > _WORK_BEFORE_PAUSE:
             raise _Missing
         if isinstance(entry, Run):
             self._note(entry, self._attempt(entry))
+            self._work += len(entry.rows)
             return
         self._applied = None
         match entry:
+            case Statement():
+                self._define(sandbox, entry, is_accepted=True)
             case _Stale(tables):
                 sandbox.mark_stale(tables)
             case _Savepoint("SAVEPOINT"):
@@ -277,7 +370,8 @@ class Workspace:
     def _shown_tables(self, run: Run, attempt: Attempt) -> list[str]:
         if attempt.error is not None or run.is_undone:
             return self._with_sources(attempt.read | attempt.checked)
-        return [] if run.plan.shows is Shows.NOTHING else self._with_sources(attempt.read)
+        is_blind = run.plan.shows is Shows.NOTHING and not attempt.shows_next_key
+        return [] if is_blind else self._with_sources(attempt.read)
 
     def _with_sources(self, tables: Iterable[str]) -> list[str]:
         return reachable(tables, lambda table: self._sources.get(table, ()))
@@ -364,6 +458,13 @@ class Workspace:
         self._watched[cover.table] |= regions
         self._oldest[cover.table] = min(fetched.time, self._oldest.get(cover.table, fetched.time))
 
+    def _store_all(self, found: Mapping[Cover, list[Row] | str], time: int) -> None:
+        for cover, rows in found.items():
+            if isinstance(rows, str):
+                self._refused[cover] = rows
+            elif cover not in self._fetched:  # another task may have been faster
+                self._store(cover, Fetched(rows, time))
+
     def _wait_for(self, covers: Sequence[Cover]) -> Flow[None]:
         self._work = 0
         if not covers:
@@ -381,21 +482,20 @@ class Workspace:
         probes = [] if read_set.is_empty else [read_set.probe()]
         items = [versions.CLOCK, *self._items(covers, len(covers)), *probes]
         clock, *results = (yield from send_query(session, items)).results
+        found = yield from unpack_covers(covers, results)
         time = self.time = session.database.clock.read(clock)
         if probes:
             read_set.confirm(results.pop(), time)
         read_set.add({}, time)
-        for cover, result in zip(covers, results, strict=True):
-            try:
-                if cover not in self._fetched:  # another task may have been faster
-                    self._store(cover, Fetched(fetched_rows(cover, result), time))
-            except NeedsServer as reason:
-                self._refused[cover] = str(reason)
+        self._store_all(found, time)
         check_version(session, clock)
         self.check_schema((yield from current_schema(session)))
 
     def _items(self, covers: Iterable[Cover], sharing: int) -> list[Item]:
-        limits, capabilities = limits_for(sharing or 1), self._session.database.capabilities
+        limits, capabilities = (
+            limits_for(sharing or 1, self._scale),
+            self._session.database.capabilities,
+        )
         return [
             fetch_item(self._layouts[each.table], each, limits, capabilities) for each in covers
         ]
@@ -417,22 +517,30 @@ class Workspace:
 
     def revalidate(self, results: Sequence[Result], time: int) -> Flow[None]:
         """Run the journal on the covers of this time. Raises SerializationError if a result is another."""
+        found = yield from unpack_covers([*self._fetched], results)
         old, self._fetched, self.time = self._fetched, {}, time
         self._history.forget_covers(time)
         self._watched.clear()
         self._oldest.clear()
         applied, self._applied = self._applied, None
-        for cover, result in zip(old, results, strict=False):
-            try:
-                self._store(cover, Fetched(fetched_rows(cover, result), time))
-            except NeedsServer as reason:
-                self._refused[cover] = str(reason)
+        self._store_all(found, time)
         if _digest(old) == _digest(self._fetched):
             self._applied = applied
         if self._applied is None:
             self._unshown.clear()
         yield from self._catch_up()
         self._history.renew_local_observations(time)
+
+
+def _retried(entry: _Entry) -> Sequence[_Entry]:
+    """Return the runs for a write that has had a dry run. A large `executemany` becomes several."""
+    if not isinstance(entry, _Stale) or (run := entry.run) is None:
+        return [entry]
+    parts = (
+        run.rows[start : start + _WORK_BEFORE_PAUSE]
+        for start in range(0, len(run.rows), _WORK_BEFORE_PAUSE)
+    )
+    return [replace(run, rows=rows, changed=entry.tables) for rows in parts]
 
 
 def _digest(fetched: Mapping[Cover, Fetched]) -> Digest:

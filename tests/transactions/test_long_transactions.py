@@ -1,0 +1,240 @@
+"""Transactions with DDL, automatic keys or large tables have SQLite's results, and do not repeat their writes."""
+
+from __future__ import annotations
+
+import random
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
+from pyrqlite._engine.transaction.workspace.fetch import unpack_covers
+from pyrqlite._plan.workspace.covers import Cover
+from pyrqlite._protocol.messages import Result
+from tests.rqlited import NodeOptions, running_node
+from tests.servers import RunningServer, fresh
+from tests.transactions.clients import Connect, Counting, counting, query
+from tests.worlds import one_world
+
+world = one_world
+
+SETUP = """
+CREATE TABLE old (id INTEGER PRIMARY KEY, a UNIQUE);
+CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE);
+CREATE TABLE child (id INTEGER PRIMARY KEY, a REFERENCES old(a) ON DELETE CASCADE);
+CREATE TABLE log (a);
+CREATE TRIGGER noted AFTER DELETE ON child BEGIN INSERT INTO log VALUES (1); END;
+INSERT INTO old VALUES (1, 1), (5, 2), (9, NULL);
+INSERT INTO counted(a) VALUES (1), (2);
+INSERT INTO child(a) VALUES (1);
+"""
+
+
+@pytest.fixture(scope="module")
+def strict_url(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A node that enforces foreign keys."""
+    with running_node(
+        rqlited_binary, tmp_path_factory.mktemp("fk"), NodeOptions(foreign_keys=True)
+    ) as node:
+        yield node.url
+
+
+@pytest.fixture(
+    params=[
+        "embedded",
+        *(pytest.param(each, marks=pytest.mark.rqlited) for each in ("rqlited", "fk")),
+    ]
+)
+def server(request: pytest.FixtureRequest) -> RunningServer:
+    """Each kind of server, and rqlited with -fk."""
+    name = {"embedded": "embedded_server", "rqlited": "rqlited_node", "fk": "strict_url"}[
+        request.param
+    ]
+    running = request.getfixturevalue(name)
+    url = running if isinstance(running, str) else running.url
+    fresh(url)
+    return RunningServer("embedded" if request.param == "embedded" else "rqlited", url)
+
+
+@pytest.fixture
+def oracle(other: Connection) -> Iterator[sqlite3.Connection]:
+    """SQLite in a transaction, with the same tables as the server."""
+    other.executescript(SETUP)
+    with closing(
+        sqlite3.connect(":memory:", isolation_level=None, cached_statements=0)
+    ) as database:
+        database.execute(f"PRAGMA foreign_keys = {query(other, 'PRAGMA foreign_keys')[0][0]}")
+        database.executescript(f"{SETUP} BEGIN")
+        yield database
+
+
+def answer(connection: Any, sql: str) -> Any:
+    try:
+        cursor = connection.execute(sql)
+        rows = cursor.fetchall() if cursor.description else []
+    except (DatabaseError, sqlite3.Error) as error:
+        return "conflict" if isinstance(error, SerializationError) else "error"
+    return rows, sql.startswith(("INSERT", "UPDATE", "DELETE")) and cursor.rowcount
+
+
+def compare(one: Connection, oracle: sqlite3.Connection, statements: Sequence[str]) -> None:
+    for place, sql in enumerate(statements):
+        assert answer(one, sql) == answer(oracle, sql), "\n".join(statements[: place + 1])
+
+
+def dry_runs(carried: Counting) -> int:
+    return sum(
+        b"pyrqlite:abort" in each.body for each in carried.requests if isinstance(each.body, bytes)
+    )
+
+
+TEMPLATES = (
+    "CREATE TABLE {0} (id INTEGER PRIMARY KEY, a REFERENCES old(a))",
+    "CREATE TABLE IF NOT EXISTS {0} (id INTEGER PRIMARY KEY AUTOINCREMENT, a NOT NULL)",
+    "CREATE TABLE {0} AS SELECT * FROM {1}",
+    "CREATE INDEX IF NOT EXISTS {0}_a ON {0}(a)",
+    "CREATE UNIQUE INDEX {0}_u ON {0}(a)",
+    "CREATE VIEW v AS SELECT a FROM {0}",
+    "CREATE TRIGGER {0}_{1} AFTER INSERT ON {0} BEGIN DELETE FROM {1} WHERE a = {2}; END",
+    "ALTER TABLE {0} ADD COLUMN b NOT NULL DEFAULT 1",
+    "ALTER TABLE {0} ADD COLUMN c CHECK (a > 1)",
+    "ALTER TABLE {0} RENAME TO {1}",
+    "DROP TABLE {0}",
+    "INSERT INTO {0}(a) VALUES ({2}) RETURNING id",
+    "INSERT OR IGNORE INTO {0}(a) VALUES (1), ({2})",
+    "INSERT INTO {0}(a) SELECT a FROM {1} ORDER BY a",
+    "INSERT INTO {0}(a) SELECT a FROM v ORDER BY a",
+    "UPDATE {0} SET b = {2} WHERE b = 1",
+    "DELETE FROM {0} WHERE id > {2}",
+    "SELECT rowid, * FROM {0} ORDER BY 1",
+    "SELECT count(*) FROM {0} WHERE a = {2}",
+    "SELECT count(*) FROM child UNION ALL SELECT count(*) FROM log",
+    "SAVEPOINT s",
+    "ROLLBACK TO s",
+)
+NAMES = ("old", "counted", "made", "later")
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_random_migrations(one: Connection, oracle: sqlite3.Connection, seed: int) -> None:
+    chance = random.Random(seed)
+    statements = [
+        each.format(*chance.choices(NAMES, k=2), chance.randrange(7))
+        for each in chance.choices(TEMPLATES, k=40)
+    ]
+    reads = [f"SELECT * FROM {name} ORDER BY 1, 2" for name in NAMES]
+    compare(one, oracle, [TEMPLATES[seed % 3].format("made", "old"), *statements, *reads])
+    one.commit()
+    compare(one, oracle, reads)
+
+
+def test_setup_is_sent_once(one: Connection, oracle: sqlite3.Connection) -> None:
+    carried = counting(one)
+    compare(
+        one,
+        oracle,
+        [
+            "CREATE TABLE ticket (id INTEGER PRIMARY KEY AUTOINCREMENT, title TEXT CHECK (title <> ''))",
+            "CREATE TABLE wiki (name TEXT, version INT, UNIQUE (name, version))",
+            "CREATE TRIGGER page AFTER INSERT ON ticket BEGIN INSERT INTO wiki VALUES (new.id, 1); END",
+            "INSERT INTO ticket(title) VALUES ('a'), ('b') RETURNING *",
+            "INSERT INTO ticket(title) VALUES ('')",
+            "INSERT INTO wiki SELECT '1', 1 + coalesce(max(version), 0) FROM wiki WHERE name = '1'",
+            "SELECT last_insert_rowid()",
+            "INSERT INTO old(a) VALUES (7) RETURNING id",
+            "SELECT * FROM old JOIN ticket USING (id)",
+            "CREATE TABLE rebuilt (id INTEGER PRIMARY KEY, title TEXT NOT NULL)",
+            "INSERT INTO rebuilt SELECT * FROM ticket",
+            "DROP TABLE ticket",
+            "ALTER TABLE rebuilt RENAME TO ticket",
+        ],
+    )
+    assert one.executemany("INSERT INTO ticket(title) VALUES (?)", [("c",), ("d",)]).rowcount == 2
+    told = query(one, "SELECT * FROM ticket")
+    one.commit()
+    assert dry_runs(carried) == 0
+    assert query(one, "SELECT * FROM ticket") == told == [*enumerate("abcd", 1)]
+
+
+def test_filling_a_new_column(one: Connection, oracle: sqlite3.Connection) -> None:
+    compare(one, oracle, ["ALTER TABLE old ADD COLUMN b DEFAULT 3", "CREATE INDEX old_b ON old(b)"])
+    carried = counting(one)
+    compare(
+        one,
+        oracle,
+        ["UPDATE old SET b = b + a WHERE id = 5 RETURNING *", "SELECT * FROM old WHERE b = 3"],
+    )
+    assert dry_runs(carried) == 0
+
+
+def test_rows_that_drop_table_deletes(one: Connection, oracle: sqlite3.Connection) -> None:
+    compare(one, oracle, ["DROP TABLE old", "SELECT * FROM child", "SELECT * FROM log"])
+
+
+@pytest.mark.parametrize(
+    "sql", ["SELECT * FROM made", "INSERT INTO made DEFAULT VALUES", "INSERT INTO t DEFAULT VALUES"]
+)
+def test_results_after_ddl_are_validated(one: Connection, other: Connection, sql: str) -> None:
+    create = "CREATE TABLE IF NOT EXISTS made (id INTEGER PRIMARY KEY)"
+    one.execute(create)
+    one.execute(sql)
+    if "made" in sql:
+        other.execute(create)
+    other.execute(f"INSERT INTO {'made' if 'made' in sql else 't'} (id) VALUES (7)")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize("table", ["old", "counted"])
+def test_upserts_get_the_keys_of_sqlite(
+    connect: Connect, oracle: sqlite3.Connection, table: str
+) -> None:
+    one = connect(autocommit=None, isolation_level="DEFERRED")
+    carried = counting(one)
+    for n in range(6):
+        statements = [
+            f"INSERT OR IGNORE INTO {table}(a) VALUES ({n}), ({n + 1}) RETURNING id",
+            f"INSERT INTO {table}(a) VALUES ({2 * n}) ON CONFLICT (a) DO UPDATE SET a = a RETURNING id",
+            f"INSERT INTO {table}(a) VALUES ({100 + n}) RETURNING id",
+            f"DELETE FROM {table} WHERE id > {5 + 3 * n}",
+        ]
+        compare(one, oracle, statements)
+    one.commit()
+    assert dry_runs(carried) == 0
+    compare(one, oracle, [f"SELECT * FROM {table} ORDER BY id"])
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_dry_runs_end_when_a_fetch_is_cheaper(one: Connection, is_committed: bool) -> None:
+    one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, a, b)")
+    one.executemany("INSERT INTO made(a, b) VALUES (?, ?)", [(0, "],\n[" * 20)] * 5000)
+    if is_committed:
+        one.commit()
+    carried = counting(one)
+    one.execute("UPDATE made SET a = 1")
+    one.execute("SAVEPOINT s")
+    for n in range(1, 30):
+        one.execute("UPDATE made SET a = a + 1 WHERE id = ?", (n,))
+        assert query(one, "SELECT sum(a) FROM made") == [(5000 + n,)]
+    one.execute("ROLLBACK TO s")
+    assert query(one, "SELECT sum(a) FROM made") == [(5000,)]
+    one.commit()
+    assert 0 < dry_runs(carried) < 10
+
+
+def test_a_large_fetch_lets_other_tasks_run() -> None:
+    result = Result(["r"], [""], [[",\n".join(['[1,"some text"]'] * 100_000)]], 0, 0, None)
+    assert len([*unpack_covers([Cover("t")], [result])]) > 5
+
+
+def test_one_warning_names_the_cause(one: Connection) -> None:
+    one.execute("INSERT OR ROLLBACK INTO plain VALUES (1, 1)")
+    with pytest.warns(
+        PerformanceWarning, match="SELECT x.*earlier write.*INSERT OR.*ROLLBACK or FAIL"
+    ) as caught:
+        assert all(query(one, "SELECT x FROM plain") for _ in range(110))
+    assert len(caught) == 1
