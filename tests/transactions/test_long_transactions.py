@@ -160,6 +160,14 @@ def test_setup_is_sent_once(one: Connection, oracle: sqlite3.Connection) -> None
     assert query(one, "SELECT * FROM ticket") == told == [*enumerate("abcd", 1)]
 
 
+@pytest.mark.parametrize("count", [2, 1500])
+def test_dry_run_after_local_keys(one: Connection, count: int) -> None:
+    one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE)")
+    one.executemany("INSERT OR IGNORE INTO made(a) VALUES (?)", [(n // 2,) for n in range(count)])
+    key = one.execute("INSERT INTO made(a) VALUES (-1)").lastrowid
+    assert query(one, "SELECT seq FROM sqlite_sequence WHERE name = 'made'") == [(key,)]
+
+
 def test_filling_a_new_column(one: Connection, oracle: sqlite3.Connection) -> None:
     compare(one, oracle, ["ALTER TABLE old ADD COLUMN b DEFAULT 3", "CREATE INDEX old_b ON old(b)"])
     carried = counting(one)

@@ -18,6 +18,7 @@ from pyrqlite._engine.transaction.steps import (
     SavepointStep,
     Step,
     Write,
+    conflict,
 )
 from pyrqlite._engine.transaction.workspace.seeds import Seeds
 from pyrqlite._plan.access import ONLY_SCHEMA, Access
@@ -259,6 +260,11 @@ class History:
         for write in self.writes:
             own = results[place : place + len(write.items)]
             place += len(write.items)
+            if write.local_key is not None and own[-1].last_insert_id not in (
+                None,
+                write.local_key,
+            ):
+                return conflict(write.statement, write.access.read_set)
             if write.result is not None and write.result.is_repeatable:
                 try:
                     write.result.check(own)

@@ -193,6 +193,8 @@ class Write:
     is_dml: bool = False
     # Of the row (rowcount, lastrowid), then the rows of RETURNING; None in a pipeline.
     told: Digest | None = None
+    # The last rowid that SQLite has made for it in the workspace. On the server it has to make the same.
+    local_key: int | None = None
     # The rowid that SQLite makes for it, if its outcome had none.
     rowid: PendingRowid | None = None
     # Its count with the rows of triggers and foreign keys, if that was measured.
