@@ -395,14 +395,15 @@ class Table:
                 | tree.Delete(where=where)
                 | tree.Query(select=tree.Select(where=where))
             ):
-                return any(map(self._compares_key, tree.conjuncts(where)))
+                compared = {*map(self._compared_column, tree.conjuncts(where))}
+                return any(map(compared.issuperset, self.keys))
         return False
 
-    def _compares_key(self, condition: tree.Expression) -> bool:
+    def _compared_column(self, condition: tree.Expression) -> Column | None:
         match condition:
             case tree.Binary(tree.Reference(name=name), "="):
-                return (self.column(name.text),) in self.keys
-        return False
+                return self.column(name.text)
+        return None
 
     @property
     def insertable(self) -> tuple[Column, ...]:

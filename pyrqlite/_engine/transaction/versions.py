@@ -93,14 +93,14 @@ _WATERMARK = "watermark"
 _MOST_TRACKED_ROWS = 1_000_000
 _RAISE_WATERMARK = one_line(f"""
     INSERT INTO {VERSIONS}
-    SELECT column1, ?1 + 2 * (column1 = '{_WATERMARK}')
-    FROM (VALUES ('{_WATERMARK}'), ('{_CLOCK_NAME}'), ('{EVERYTHING}'))
-    WHERE column1 = '{_WATERMARK}'
-        -- After a restore everything gets a new version.
-        OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
-    ON CONFLICT (name) DO UPDATE
+    -- A SELECT from this table would need a temporary one. For a client that has seen nothing, nothing is new.
+    VALUES ('{_CLOCK_NAME}', ?1 * (?2 > 0)), ('{EVERYTHING}', ?1 * (?2 > 0)), ('{_WATERMARK}', ?1 + 2)
+    ON CONFLICT DO UPDATE
     -- The watermark must not fall behind the clock, which one request may move twice.
     SET n = max(n, ?1) + iif(name = '{_WATERMARK}', 2, 1)
+    WHERE name = '{_WATERMARK}'
+        -- After a restore everything gets a new version.
+        OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
 """)
 # Inside of rqlite's transaction: what came before stays, even if the rest of the request fails.
 KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import NamedTuple
 
 from pyrqlite._plan.columns import PLAIN, STORED, with_long_reals
@@ -39,8 +39,7 @@ class Cover(NamedTuple):
         """What follows FROM in a query for its rows."""
         if not self.columns:
             return f"{quote_name(self.table)} {self.condition}"
-        terms = (f"{quote_name(name)} = ?{n}" for n, name in enumerate(self.columns, 1))
-        return f"{quote_name(self.table)} WHERE {' AND '.join(terms)}"
+        return _source(self.table, self.columns)
 
     def reduced_to(self, columns: tuple[str, ...]) -> Cover | None:
         """Return the wider cover with only these of its columns; None if it lacks one."""
@@ -137,7 +136,7 @@ class Layout:
         """Return the query for the rows of a cover, as JSON arrays with a comma and a line break between them."""
         template = _FETCH_BY_KEY if cover.columns in self.keys else _FETCH
         row = self._packed_with_long_reals if long_reals else self._packed
-        return template.format(row=row, size=self._size, source=cover.source, **limits._asdict())
+        return _fill(template, row, self._size, cover.source, limits)
 
     @cached_property
     def insert(self) -> str:
@@ -165,6 +164,17 @@ class Layout:
         """SQL for the bytes of a row, without the columns for numbers."""
         wide = (each for each in self.table.insertable if each.affinity not in ("INTEGER", "REAL"))
         return "+".join(f"ifnull(octet_length({_strict(each.name)}),0)" for each in wide) or "0"
+
+
+@lru_cache(512)
+def _source(table: str, columns: tuple[str, ...]) -> str:
+    terms = (f"{quote_name(name)} = ?{n}" for n, name in enumerate(columns, 1))
+    return f"{quote_name(table)} WHERE {' AND '.join(terms)}"
+
+
+@lru_cache(512)
+def _fill(template: str, row: str, size: str, source: str, limits: Limits) -> str:
+    return template.format(row=row, size=size, source=source, **limits._asdict())
 
 
 def _strict(name: str) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import NamedTuple
 
 from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
@@ -51,16 +52,25 @@ class Scan:
             term.scan.is_single if isinstance(term, Link) else len(term) <= 1 for term in terms
         )
 
+    @cached_property
+    def _key_operands(self) -> tuple[tuple[str, ...], Sequence[Operand]]:
+        """Its key, and the operand of each column; none unless each has one. All terms are known by now."""
+        key = self.key or ()
+        terms = (self.terms[name] for name in key)
+        operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
+        return (key, operands) if len(operands) == len(key) else ((), ())
+
+    @cached_property
+    def is_by_key(self) -> bool:
+        """Whether its terms are one value for each column of a key, and no others."""
+        return 0 < len(self._key_operands[0]) == len(self.terms)
+
     def only_cover(self, values: Row) -> Cover | None:
         """Return its cover if these values of the statement give one key; else None."""
-        key, found = self.key or (), []
-        for name in key:
-            term = self.terms[name]
-            if isinstance(term, Link) or len(term) != 1:
-                return None
-            found.append(term[0].value(values))
+        key, operands = self._key_operands
+        found = tuple([each.value(values) for each in operands])
         is_plain = bool(found) and {*map(type, found)} <= {int, str, bytes}
-        return Cover(self.layout.name, key, tuple(found)) if is_plain else None
+        return Cover(self.layout.name, key, found) if is_plain else None
 
 
 def compare_alike(table: Table, column: Column, other_table: Table, other: Column) -> bool:

@@ -22,7 +22,7 @@ from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._plan.workspace import alike, hooks
 from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer, Row, SandboxLost
-from pyrqlite._plan.workspace.plan import WorkspacePlan, layouts_of
+from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, layouts_of
 from pyrqlite._plan.workspace.scans import Link, Scan
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
@@ -214,6 +214,8 @@ class Sandbox:
         attempt = Attempt(plan, reserved)
         for values in rows if plan.scans else ():
             self._look(attempt, plan.scans, values, attempt.read)
+        if attempt.missing and plan.shows is Shows.EXISTENCE and len(rows) == len(plan.scans) == 1:
+            return attempt  # without its row, an UPDATE fires no hook
         if plan.target is not None and not attempt.refusal:
             self._write(attempt, rows)  # even with missing rows: its hooks may ask for more
         elif not (attempt.missing or attempt.refusal):
@@ -284,7 +286,7 @@ class Sandbox:
         for name, rowid in rowids:
             layout = self._definitions.layouts[name]
             column = layout.implicit_rowid
-            with self._without_actions(layout):
+            with self._without_actions(layout, needs_parents=False):
                 self._sqlite.execute(
                     f"UPDATE {quote_name(name)} SET {column} = ?1 + ?2 WHERE {column} = ?1",
                     (rowid, hooks.FIRST_NEW_ROWID + (1 << 61)),
@@ -371,7 +373,10 @@ class Sandbox:
             attempt.refusal = attempt.refusal or str(reason)
 
     def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
-        columns, choices = tuple(sorted(scan.terms.keys() - self._added_columns(scan.layout))), []
+        added = self._added_columns(scan.layout)
+        if scan.is_by_key and not added and (cover := scan.only_cover(values)):
+            return [cover]
+        columns, choices = tuple(sorted(scan.terms.keys() - added)), []
         for name in columns:
             term = scan.terms[name]
             if isinstance(term, Link):
@@ -466,12 +471,12 @@ class Sandbox:
             raise SandboxLost(f"the rows of {table} cannot be copied: {error}") from None
 
     @contextmanager
-    def _without_actions(self, layout: Layout) -> Iterator[None]:
+    def _without_actions(self, layout: Layout, *, needs_parents: bool = True) -> Iterator[None]:
         """Turn off the table's triggers and foreign keys. SQLite then has to compile all statements again."""
         options = []
         if layout.table.triggers:
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
-        if self._enforces_foreign_keys and not all(
+        if needs_parents and self._enforces_foreign_keys and not all(
             key.is_deferred for key in layout.table.foreign_keys
         ):
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
