@@ -26,6 +26,8 @@ class Width:
     """The number of columns of a query that does not tell it by its text, once the server has."""
 
     columns: int | None = None
+    # A fetch of its whole row could not answer it, as that is too large.
+    needs_own_query: bool = False
 
 
 class SchemaCache:

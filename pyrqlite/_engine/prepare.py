@@ -113,7 +113,9 @@ def prepare(
             elif calls.uses_state and isinstance(completed, WritePlan):
                 _refuse_changing_state(completed, len(rows))
             text, rows = freeze(completed.statement, rows, sources, original, calls)
-            frozen = completed.statement if text == completed.statement.text else parse_once(text)
+            frozen = completed.statement
+            if text != frozen.text:
+                frozen = statement.variant(text) if calls.lasts_a_second else parse_once(text)
     sent, bound = frozen, bind_stored(rows[0])
     if bound.templates:
         sent = frozen.variant(apply_templates(frozen.text, frozen.placeholders, bound.templates))

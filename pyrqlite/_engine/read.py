@@ -110,15 +110,18 @@ def _read_not_older(
     return (yield from reader(session, query, options, snapshot))
 
 
+def send_read(session: Session, options: CallOptions, items: Sequence[Item]) -> Flow[Answer]:
+    """Send queries for one snapshot to the node that the options ask for."""
+    endpoint = options.read_endpoint
+    if len(items) > 1:
+        endpoint = endpoint._replace(is_transaction=True)
+    return send_statements(session, endpoint, items, options.timeout, options.read_kind)
+
+
 def _read_at_node(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[Outcome]:
-    def send(items: Sequence[Item]) -> Flow[Answer]:
-        endpoint = options.read_endpoint
-        if len(items) > 1:
-            endpoint = endpoint._replace(is_transaction=True)
-        return send_statements(session, endpoint, items, options.timeout, options.read_kind)
-
+    send = partial(send_read, session, options)
     database = session.database
     cache = database.schema_cache
     is_fresh = monotonic() < cache.expires_at

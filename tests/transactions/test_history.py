@@ -90,7 +90,7 @@ def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Con
         elif isinstance(step, Observation):
             step.check(results)
     assert isinstance(failed, Observation)
-    assert failed.told.matches([("CHECK constraint failed: stock >= 0",)])
+    assert failed.seal().matches([("CHECK constraint failed: stock >= 0",)])
 
 
 def test_a_failed_transaction_stays_failed_and_has_no_lock(

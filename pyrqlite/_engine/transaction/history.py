@@ -45,6 +45,8 @@ if TYPE_CHECKING:
 _MOST_READ_ONLY_STEPS = 20_000
 # With more regions a commit would take longer than an occasional false conflict.
 _MOST_REGIONS = 5_000
+# A larger result is replaced by its digest at once.
+_MOST_KEPT_ROWS = 20_000
 
 
 class Savepoint(NamedTuple):
@@ -104,6 +106,8 @@ class History:
         # Two of them define a used name differently, so that one assertion does not cover all plans.
         self.has_mixed_schemas = False
         self._schema_time: int | None = None
+        # The only observation that may still have its rows.
+        self._latest: Observation | None = None
         # When the first observation was made, by `monotonic`.
         self._began: float | None = None
         # The read set of the steps that are not kept any more, with the earliest time of each region.
@@ -276,6 +280,12 @@ class History:
 
     def observe(self, observation: Observation) -> None:
         """Have the commit validate a result."""
+        # A digest takes as long as the read, and is seldom compared. So the latest result waits for it.
+        if self._latest is not None:
+            self._latest.seal()
+        self._latest = observation
+        if len(observation.rows) > _MOST_KEPT_ROWS:
+            observation.seal()
         if observation.follows_writes:
             self._followed_writes = len(self.writes)
             read_sets = (write.access.read_set for write in self.writes)

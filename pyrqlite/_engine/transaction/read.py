@@ -14,7 +14,7 @@ from typing import Any
 
 from pyrqlite._engine.dry_run import DryRun
 from pyrqlite._engine.prepare import Prepared
-from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows
+from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows, send_read
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
@@ -162,7 +162,7 @@ class _Read:
             return None
         try:
             outcome = yield from _read_stored(
-                self._session, self._transaction, read, self._query, options, snapshot
+                self._session, self._transaction, self._read, self._query, options, snapshot
             )
         except DatabaseError:
             # The transaction may have replaced the value that the query fails for.
@@ -174,6 +174,35 @@ class _Read:
             if history.has_changed(met):
                 return None
         return outcome
+
+    def _read(
+        self, session: Session, query: Query, options: CallOptions, snapshot: Snapshot
+    ) -> Flow[Outcome]:
+        """Do the same as `read`. If the snapshot fetches the whole row, the server need not run the query too."""
+        seed, cover, plan = self._seed, self._cover, self._prepared.completed
+        columns = plan.columns if isinstance(plan, ReadPlan) else None
+        is_at_leader = options.read_kind.led and not (session.database.local or options.at_least)
+        if (
+            seed
+            and seed.shown
+            and cover
+            and columns
+            and is_at_leader
+            and session.database.clock.latest
+        ):
+            width = session.database.width(hash(query.statement.text))
+            if not width.needs_own_query:
+                yield from snapshot.send(partial(send_read, session, options), ())
+                clock, place = snapshot.results[0], 1 + len(self._key_items)
+                try:
+                    if clock.error is None and clock.values[0][1] == columns.schema_version:
+                        found = fetched_rows(cover, snapshot.results[place])
+                        snapshot.answered = [(snapshot.items[place], snapshot.results[place])]
+                        rows = [tuple([row[each] for each in seed.shown]) for row in found]
+                        return Outcome(columns.described, rows, len(rows))
+                except NeedsServer:
+                    width.needs_own_query = True
+        return (yield from read(session, query, options, snapshot))
 
     def _record(
         self,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import marshal
 from collections.abc import Callable, Mapping, Sequence, Set
-from dataclasses import InitVar, dataclass, field
+from dataclasses import dataclass, field
 from hashlib import sha256
 from itertools import repeat
 from time import monotonic
@@ -68,14 +68,14 @@ class Observation:
     keys: Sequence[Any]
     # When the result was true, by the clock of the version table.
     time: int
-    # The result. Only its digest is kept, as `told`.
-    rows: InitVar[ObservedRows]
+    # The result. `seal` replaces it by its digest.
+    rows: ObservedRows
     # The statements that repeat it, and the function that finds the rows in their results.
     items: Sequence[Item]
     read: Callable[[Sequence[Result]], ObservedRows]
     # It has to be repeated in a dry run, after the writes that came before it.
     follows_writes: bool = False
-    is_ordered: InitVar[bool] = False
+    is_ordered: bool = False
     # It may depend on any row of its tables, as errors do.
     is_wide: bool = False
     # It shows a clock or a random number, so it may differ although the data are the same.
@@ -94,14 +94,20 @@ class Observation:
     skipped: Set[Region] = frozenset()
     # The workspace has given the result, and repeats it. Its regions are those of covers, in `indexed`.
     is_local: bool = False
-    told: Digest = field(init=False)
+    _told: Digest | None = field(default=None, init=False)
     # The regions under which the history lists it: all that it has ever depended on.
     indexed: set[Region] = field(default_factory=set)
     # When the server last gave this result, by `monotonic`.
     seen_at: float = field(default_factory=monotonic)
 
-    def __post_init__(self, rows: ObservedRows, is_ordered: bool) -> None:
-        self.told = Digest.of(rows, is_ordered, "sqlite_master" in self.access.tables)
+    def seal(self) -> Digest:
+        """Give up the rows, and return their digest."""
+        if self._told is None:
+            self._told = Digest.of(
+                self.rows, self.is_ordered, "sqlite_master" in self.access.tables
+            )
+            self.rows = ()
+        return self._told
 
     @classmethod
     def local(
@@ -157,7 +163,7 @@ class Observation:
 
     def _is_same(self, results: Sequence[Result]) -> bool:
         try:
-            return self.told.matches(self.read(results))
+            return self.seal().matches(self.read(results))
         except DatabaseError:
             return False
 

@@ -15,6 +15,7 @@ from pyrqlite._sql.functions import (
     sources_of,
     times_of,
 )
+from pyrqlite._sql.grammar.expressions import CLOCK_KEYWORDS
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -32,6 +33,11 @@ class Calls:
     has_order: bool = False  # a bare integer could be taken for the number of a column
     uses_state: bool = False  # it calls last_insert_rowid() or its like
     is_random: bool = False  # it may read a random source
+
+    @property
+    def lasts_a_second(self) -> bool:
+        """Whether their constants are the same for a second, so that the text with them comes back."""
+        return all(call.function.upper() in CLOCK_KEYWORDS for call in self.all)
 
 
 _NONE = Calls()

@@ -211,6 +211,8 @@ class Seed(NamedTuple):
     )  # where its result has the columns of the layout; None if it lacks one
     key: Sequence[int] | None  # the same for the first key of the table
     is_only_by_key: bool  # without a row, it shows that there is none with this key
+    # Where a fetched row has the columns of its result, if the query does no more than show these.
+    shown: Sequence[int] | None = None
 
 
 def plan_seed(statement: Statement, plan: WorkspacePlan) -> Seed | None:
@@ -240,7 +242,9 @@ def plan_seed(statement: Statement, plan: WorkspacePlan) -> Seed | None:
     assert isinstance(query, tree.Query)
     key = places(layout.keys[0]) if layout.keys else None
     is_complete = _is_only_by_key(scan, select.where) and _keeps_first_row(query.limit)
-    return Seed(scan, places(layout.columns), key, is_complete)
+    is_part = is_complete and not (select.having or query.order) and {*names} <= {*layout.columns}
+    shown = [*map(layout.columns.index, names)] if is_part else None
+    return Seed(scan, places(layout.columns), key, is_complete, shown)
 
 
 def _keeps_first_row(limit: tree.Limit | None) -> bool:

@@ -92,7 +92,8 @@ def test_confirming_what_looks_the_same() -> None:
     for other in (result([1]), result([1], [2.0]), result(error="no such table: t")):
         with pytest.raises(SerializationError, match="SELECT x FROM t"):
             seen.revalidate(8, [other])
-    seen.told = Digest.of([(1,), (2,)], is_ordered=True)
+    seen = observation("SELECT x FROM t ORDER BY x", 5, (1,), (2,))
+    seen.is_ordered = True
     with pytest.raises(SerializationError):
         seen.revalidate(8, [result([2], [1])])
 

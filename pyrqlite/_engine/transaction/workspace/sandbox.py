@@ -476,8 +476,10 @@ class Sandbox:
         options = []
         if layout.table.triggers:
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
-        if needs_parents and self._enforces_foreign_keys and not all(
-            key.is_deferred for key in layout.table.foreign_keys
+        if (
+            needs_parents
+            and self._enforces_foreign_keys
+            and not all(key.is_deferred for key in layout.table.foreign_keys)
         ):
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
         try:

@@ -27,6 +27,7 @@ from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
 from pyrqlite._engine.transaction.workspace.seeds import Fetched
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
+from pyrqlite._plan.workspace.families import Family, families_of
 from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, layouts_of
 from pyrqlite._plan.workspace.regions import existence_of, regions_of
 from pyrqlite._plan.workspace.writes import redefined_table
@@ -273,9 +274,10 @@ class Workspace:
             if self._loading and self._loading[0] is run and self._loading[1] in self._fetched:
                 self._load(sandbox, *self._loading)
             while (attempt := sandbox.run(run.plan, run.rows, run.reserved)).missing:
-                if unknown := [cover for cover in attempt.missing if not self._is_at_hand(cover)]:
+                missing = dict.fromkeys(map(self._widened, attempt.missing))
+                if unknown := [cover for cover in missing if not self._is_at_hand(cover)]:
                     raise _Missing(unknown)
-                for cover in attempt.missing:
+                for cover in missing:
                     self._load(sandbox, run, cover)
         except SandboxLost:
             raise
@@ -349,7 +351,7 @@ class Workspace:
         """Compare a result with what the program was told, and have the commit validate what it rests on."""
         assert run.observation is not None
         if run.told is None:
-            run.told = Digest.of(attempt.told, run.observation.told.is_ordered)
+            run.told = Digest.of(attempt.told, run.observation.is_ordered)
         elif not run.told.matches(attempt.told):
             raise self._conflict(run)
         run.tables = frozenset(attempt.read | attempt.checked)
@@ -443,6 +445,24 @@ class Workspace:
             self._unshown[cover.table].add(cover)
 
     # Fetches
+
+    def _widened(self, cover: Cover) -> Cover:
+        """Return what to fetch for a cover. The children of a new parent need one fetch, not one each."""
+        if len(cover.columns) < 2 or cover in self._fetched:
+            return cover
+        families: list[Family] = self.schema.keep(
+            families_of, self._layouts[cover.table], self.schema
+        )
+        for family in families:
+            if family.key == cover.columns:
+                parent = self._fetched.get(family.parent_of(cover))
+                if (
+                    parent
+                    and not parent.rows
+                    and (wider := family.siblings_of(cover)) not in self._refused
+                ):
+                    return wider
+        return cover
 
     def _is_at_hand(self, cover: Cover) -> bool:
         if cover in self._refused:
