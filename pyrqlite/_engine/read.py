@@ -17,6 +17,7 @@ from pyrqlite._plan.access import Access
 from pyrqlite._plan.packed_read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, item
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
@@ -114,7 +115,7 @@ def send_read(session: Session, options: CallOptions, items: Sequence[Item]) -> 
     """Send queries for one snapshot to the node that the options ask for."""
     endpoint = options.read_endpoint
     if len(items) > 1:
-        endpoint = endpoint._replace(is_transaction=True)
+        endpoint = as_transaction(endpoint)
     return send_statements(session, endpoint, items, options.timeout, options.read_kind)
 
 

@@ -43,7 +43,7 @@ from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
-from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint
+from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
 from pyrqlite.errors import (
@@ -108,7 +108,7 @@ def send_write(
     """
     is_idempotent = session.options.exactly_once and not endpoint.is_queued
     if not endpoint.is_queued:
-        endpoint = endpoint._replace(is_transaction=True)
+        endpoint = as_transaction(endpoint)
     reset = set_rowid() if resets_rowid else []
     lead = _first_statements(expected, begins_with_write and not reset)
     schema = session.database.schema_cache.schema

@@ -19,7 +19,7 @@ from pyrqlite._engine.database import Database
 from pyrqlite._engine.outcome import ConnectionState as ConnectionState
 from pyrqlite._engine.outcome import Outcome as Outcome
 from pyrqlite._engine.transaction.mode import Mode
-from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._transport.io import Flow, Request, RequestKind
@@ -160,7 +160,7 @@ def send_statements(
         dumps(items),
         kind,
         timeout,
-        endpoint.parameters(),
+        parameters_of(endpoint),
         wants_redirect=kind.led,
     )
     if session.cluster.log_values:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import NamedTuple
 
 
@@ -26,20 +28,29 @@ class Endpoint(NamedTuple):
     # It answers a queued write only when that is applied.
     waits: bool = False
 
-    def parameters(self) -> dict[str, str | bool | None]:
-        """Return the fields by the names that they have in a URL."""
-        return {
-            "blob_array": True,
-            "norwrandom": not self.is_rewritten,
-            "norwtime": not self.is_rewritten,
-            "noparse": not (self.is_parsed or self.is_rewritten),
-            "transaction": self.is_transaction,
-            "level": self.level,
-            "freshness": self.freshness,
-            "freshness_strict": self.is_strict,
-            "queue": self.is_queued,
-            "wait": self.waits,
-        }
+
+@lru_cache(64)
+def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:
+    """Return the fields that are set, by the names that they have in a URL."""
+    fields: dict[str, str | bool | None] = {
+        "blob_array": True,
+        "norwrandom": not endpoint.is_rewritten,
+        "norwtime": not endpoint.is_rewritten,
+        "noparse": not (endpoint.is_parsed or endpoint.is_rewritten),
+        "transaction": endpoint.is_transaction,
+        "level": endpoint.level,
+        "freshness": endpoint.freshness,
+        "freshness_strict": endpoint.is_strict,
+        "queue": endpoint.is_queued,
+        "wait": endpoint.waits,
+    }
+    return {name: value for name, value in fields.items() if value}
+
+
+@lru_cache(64)
+def as_transaction(endpoint: Endpoint) -> Endpoint:
+    """Return the endpoint with `is_transaction`."""
+    return endpoint._replace(is_transaction=True)
 
 
 EXECUTE = Endpoint("/db/execute")

@@ -10,7 +10,7 @@ from pyrqlite._cluster.send import send_request, unknown_outcome
 from pyrqlite._engine.session import Session, send_statements
 from pyrqlite._engine.write import invalidate_transactions
 from pyrqlite._plan.driver_tables import CREATE, create
-from pyrqlite._protocol.endpoints import EXECUTE, QUERY
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, parameters_of
 from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import Item, parse_answer
 from pyrqlite._sql.script_file import ScriptFile
@@ -108,7 +108,7 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
             cleanup = yield from _cleanup(session, source.script, timeout)
             request = request._replace(
                 path=EXECUTE.path,
-                parameters=EXECUTE.parameters(),
+                parameters=parameters_of(EXECUTE),
                 upload=StatementsUpload(upload, cleanup),
             )
         yield from _create_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)

@@ -79,14 +79,14 @@ def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Con
             one.execute(sql)
     *steps, failed = transaction_of(one).history.steps
     sqlite = Database(ITEM)
-    for sql, step in zip(program[:-1], steps, strict=True):
+    assert len(steps) == len(program) - 1
+    for step in steps:
         results = [
             Result([], [], [*map(list, sqlite.ask(each))], None, 0, None) for each in step.items
         ]
         if isinstance(step, Write):
-            [(count, key)] = sqlite.ask("SELECT changes(), last_insert_rowid()")
-            assert step.told is not None
-            assert step.told.matches([(count, key if sql.startswith("INSERT") else None)])
+            [(count,)] = sqlite.ask("SELECT changes()")
+            assert step.rowcount == count
         elif isinstance(step, Observation):
             step.check(results)
     assert isinstance(failed, Observation)

@@ -24,6 +24,7 @@ import pyrqlite.aio
 from pyrqlite import InterfaceError, dbapi2
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._engine.session import CallOptions
+from pyrqlite._protocol.endpoints import parameters_of
 from pyrqlite._transport import TransportOptions
 from pyrqlite.node import Node
 from pyrqlite.options import LEVELS, Options, describe, duration, resolve
@@ -367,7 +368,7 @@ class TestChecks:
         with pytest.raises(InterfaceError):
             CallOptions(freshness_strict=True)
         strict = CallOptions(level="none", freshness="2s", freshness_strict=True)
-        assert strict.read_endpoint.parameters().items() >= {
+        assert parameters_of(strict.read_endpoint).items() >= {
             ("level", "none"),
             ("freshness", "2s"),
             ("freshness_strict", True),

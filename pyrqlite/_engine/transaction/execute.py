@@ -127,7 +127,7 @@ def _note_told(transaction: Transaction, earlier_writes: int, outcome: Outcome) 
     """Record the outcome of a write, wherever it came from. `executemany` without rows adds no write."""
     history = transaction.history
     if len(history.writes) > earlier_writes and history.writes[-1].is_observed:
-        history.note_told([(outcome.rowcount, outcome.lastrowid), *outcome.rows])
+        history.note_told(outcome.rowcount)
 
 
 def _lock_first(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:

@@ -12,9 +12,7 @@ from pyrqlite._engine.transaction.own_keys import OwnKeys
 from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
     NODE_ERRORS,
-    Digest,
     Observation,
-    ObservedRows,
     SavepointStep,
     Step,
     Write,
@@ -192,10 +190,9 @@ class History:
         """The steps that use data."""
         return [step for step in self.steps if not isinstance(step, SavepointStep)]
 
-    def note_told(self, rows: ObservedRows) -> None:
-        """Note what the program is told of the last write."""
-        self.writes[-1].told = Digest.of(rows, is_ordered=True)
-        self.writes[-1].rowcount = rows[0][0]
+    def note_told(self, rowcount: int) -> None:
+        """Note the count that the program is told of the last write."""
+        self.writes[-1].rowcount = rowcount
 
     def note_rowid(self, rowid: PendingRowid | None) -> None:
         """Note the rowid of the last write, if it is not known yet."""

@@ -9,7 +9,8 @@ from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._protocol.messages import Item, Result
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
-_MOST_LISTED = 32
+# The server then scans all buckets of each.
+_MOST_LISTED = 64
 
 
 class ReadSet:
@@ -59,7 +60,9 @@ class ReadSet:
             if region not in times:
                 first, last = region.partition_range
                 self._partitions[first] = last
-            times[region] = min(version, times.get(region, version))
+                times[region] = version
+            elif version < times[region]:
+                times[region] = version
 
     def renew(self, region: Region, time: int) -> None:
         """Note that all reads of a region have been repeated at this time."""
@@ -69,7 +72,8 @@ class ReadSet:
         """Return the query for what has changed since the set was last confirmed."""
         ranges = self._partitions
         if max(len(self.times), len(self.watched)) <= _MOST_LISTED:
-            ranges = {str(region): region for region in (*self.times, *self.watched)}
+            names = [*map(str, self.times | self.watched)]
+            ranges = dict(zip(names, names, strict=True))
         return versions.changed_since(self._valid_until, ranges)
 
     def confirm(self, result: Result, time: int) -> list[Region]:

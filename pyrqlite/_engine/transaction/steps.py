@@ -1,4 +1,4 @@
-"""The steps of a transaction. Each has what was sent, as `items`, and a digest of what the program was `told`."""
+"""The steps of a transaction. Each has what was sent, as `items`, and what the program was told."""
 
 from __future__ import annotations
 
@@ -197,8 +197,6 @@ class Write:
     schema_after: Schema | None = None
     # It is an INSERT, REPLACE, UPDATE or DELETE.
     is_dml: bool = False
-    # Of the row (rowcount, lastrowid), then the rows of RETURNING; None in a pipeline.
-    told: Digest | None = None
     # The last rowid that SQLite has made for it in the workspace. On the server it has to make the same.
     local_key: int | None = None
     # The rowid that SQLite makes for it, if its outcome had none.
