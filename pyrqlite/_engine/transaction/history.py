@@ -513,6 +513,8 @@ class History:
         if self.workspace is not None:
             self.workspace.rollback_to(len(self.savepoints) - 1)
         self._followed_writes = min(self._followed_writes, savepoint.writes)
+        if len(self.writes) == savepoint.writes:
+            return  # else a loop that skips its duplicates would be quadratic
         kept = self.writes[: savepoint.writes]
         self.writes, self._write_set, self.changes_schema = [], set(), False
         self.keys.forget_writes()

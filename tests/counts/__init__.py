@@ -1,0 +1,1 @@
+"""What common work costs: requests, bytes and Raft entries, with and without foreign keys."""

@@ -1,0 +1,111 @@
+"""Tables with all that real ones have, and their models for Django."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+from django.db import models
+from django.db.models.functions import Now
+
+import pyrqlite
+from tests.django.conftest import use
+
+# More than a fetch may bring.
+ROWS = 2500
+# The key of each table, and its value in the row `n`.
+_KEYS = {
+    "article": ("INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT", "n"),
+    "document": ("TEXT NOT NULL PRIMARY KEY", "printf('%032x', n)"),
+}
+_TABLE = """
+CREATE TABLE IF NOT EXISTS maker (id INTEGER PRIMARY KEY);
+INSERT OR IGNORE INTO maker VALUES (1);
+CREATE TABLE {0} (
+    id {1},
+    name TEXT NOT NULL UNIQUE,
+    stock INTEGER NOT NULL DEFAULT 5 CHECK (stock >= 0),
+    data TEXT NOT NULL DEFAULT '[]' CHECK (json_valid(data) OR data IS NULL),
+    created TEXT NOT NULL DEFAULT (strftime('%Y-%m-%d %H:%M:%f', 'NOW')),
+    maker_id INTEGER NOT NULL REFERENCES maker {deferred}
+) STRICT;
+CREATE INDEX {0}_maker ON {0} (maker_id);
+CREATE TABLE {0}_note (id INTEGER PRIMARY KEY, about {type} REFERENCES {0} ON DELETE CASCADE);
+CREATE INDEX {0}_about ON {0}_note (about);
+WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {rows})
+INSERT INTO {0} (id, name, created, maker_id) SELECT {2}, 'old ' || n, '2020-01-01 00:00:00', 1 FROM numbers;
+CREATE VIRTUAL TABLE {0}_words USING fts5(name, content={0});
+INSERT INTO {0}_words ({0}_words) VALUES ('rebuild');
+CREATE TRIGGER {0}_added AFTER INSERT ON {0} BEGIN
+    INSERT INTO {0}_words (rowid, name) VALUES (new.rowid, new.name);
+END;
+CREATE TRIGGER {0}_removed AFTER DELETE ON {0} BEGIN
+    INSERT INTO {0}_words ({0}_words, rowid, name) VALUES ('delete', old.rowid, old.name);
+END;
+CREATE TRIGGER {0}_changed AFTER UPDATE ON {0} BEGIN
+    INSERT INTO {0}_words ({0}_words, rowid, name) VALUES ('delete', old.rowid, old.name);
+    INSERT INTO {0}_words (rowid, name) VALUES (new.rowid, new.name);
+END;
+"""
+
+
+def create(url: str, table: str, rows: int, *, is_deferred: bool = True) -> None:
+    """Make `article` or `document`, with rows that are named "old 1" and so on."""
+    key, value = _KEYS[table]
+    deferred = "DEFERRABLE INITIALLY DEFERRED" if is_deferred else ""
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(
+            _TABLE.format(table, key, value, rows=rows, deferred=deferred, type=key.split()[0])
+        )
+
+
+def count_changes(url: str, table: str, rows: int) -> int:
+    """Return how many rows were deleted or have a stock of 6. Fails if the search index does not match them."""
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.execute(
+            f"INSERT INTO {table}_words ({table}_words, rank) VALUES ('integrity-check', 1)"
+        )
+        [(count,)] = connection.execute(
+            f"SELECT sum(stock = 6) + max(0, ? - count(*)) FROM {table}", (rows,)
+        )
+    return int(count)
+
+
+@contextmanager
+def django_at(url: str, **options: Any) -> Iterator[None]:
+    """Let Django use this database."""
+    use("default", url, **options)
+    try:
+        yield
+    finally:
+        use("default", ":memory:")
+
+
+class Maker(models.Model):
+    class Meta:
+        app_label, db_table = "catalog", "maker"
+
+
+class Item(models.Model):
+    name = models.TextField(unique=True)
+    stock = models.PositiveIntegerField(default=6)
+    data = models.JSONField(default=dict)
+    created = models.DateTimeField(db_default=Now())
+    maker = models.ForeignKey(Maker, models.CASCADE, default=1)
+
+    class Meta:
+        abstract, app_label = True, "catalog"
+
+
+class Article(Item):
+    class Meta(Item.Meta):
+        db_table = "article"
+
+
+class Document(Item):
+    id = models.UUIDField(primary_key=True, default=uuid.uuid4)
+
+    class Meta(Item.Meta):
+        db_table = "document"

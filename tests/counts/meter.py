@@ -1,0 +1,61 @@
+"""Count what the driver sends."""
+
+from __future__ import annotations
+
+import cProfile
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from pyrqlite import events
+
+
+def is_logged(request: events.SentRequest) -> bool:
+    """Whether a request becomes an entry of the Raft log."""
+    target = request.target
+    return target.startswith(("/db/execute", "/db/request")) or "level=strong" in target
+
+
+@dataclass
+class Cost:
+    """What some work has taken."""
+
+    requests: list[events.SentRequest] = field(default_factory=list)
+    calls: int = 0  # of functions: unlike CPU time, they are the same on a busy machine
+
+    @property
+    def entries(self) -> int:
+        return sum(map(is_logged, self.requests))
+
+    @property
+    def bytes(self) -> int:
+        return sum(each.sent_bytes + each.received_bytes for each in self.requests)
+
+
+def measure(work: Callable[[], object]) -> Cost:
+    """Do the work, and return its cost."""
+    cost = Cost()
+
+    def note(call: events.Call) -> None:
+        cost.requests += [each for each in call.requests if each.target.startswith("/db/")]
+
+    events.listeners.append(note)
+    try:
+        with cProfile.Profile(subcalls=False, builtins=False) as profile:
+            work()
+    finally:
+        events.listeners.remove(note)
+    cost.calls = sum(each.callcount for each in profile.getstats())
+    return cost
+
+
+def assert_linear(
+    loop: Callable[[range], object], size: int, *, reserves_keys: bool, entries: int = 1
+) -> None:
+    """Run a transaction for `size` numbers and for a quarter as many. All differ, and are below 2 * size."""
+    loop(range(1, 3))  # loads the schema, and makes the plans
+    small = measure(lambda: loop(range(3, 3 + size // 4)))
+    large = measure(lambda: loop(range(size, 2 * size)))
+    # Each reservation has twice as many keys as the last.
+    assert large.entries <= entries + 3 * reserves_keys, large.entries
+    assert large.bytes <= 5 * small.bytes, (small.bytes, large.bytes)
+    assert large.calls <= 5 * small.calls, (small.calls, large.calls)
