@@ -291,7 +291,7 @@ def checked_notes(
     """
     if Region.whole_table("sqlite_sequence") in writes:
         session.database.row_keys.clear()  # keys may begin anew
-    now = session.database.clock.next()
+    now = session.database.clock.last_sent = session.database.clock.next()
     notes = [versions.check_and_note(writes, observed, now, inserted, waits=waits)]
     if SCHEMA in writes and session.database.has_table(ROW_KEYS):
         notes.append(FORGET_ROW_KEYS)

@@ -81,7 +81,10 @@ class Commit:
             for each in history.observations
             if each.is_repeatable
             and (each.indexed if each.is_local else each.access.tables)
-            and not (each.follows_writes and each.seen_at > recently)
+            and (
+                not (each.follows_writes and each.seen_at > recently)
+                or (each.is_local and history.has_read_follower)
+            )
         ]
 
     def _validated_read_set(

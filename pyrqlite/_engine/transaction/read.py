@@ -123,7 +123,9 @@ class _Read:
     def _in_workspace(self, options: CallOptions) -> Flow[Outcome]:
         if self._key_items and self._prepared.original.locks and not self._is_serializable:
             raise NeedsServer("it locks rows that it does not find by their keys")
-        outcome, time = yield from read_locally(self._transaction, self._prepared, self._access)
+        outcome, time = yield from read_locally(
+            self._transaction, self._prepared, self._access, options
+        )
         if self._is_observed and not self._is_serializable:
             self._record(outcome, time, (), None, True, options)
         return outcome

@@ -280,6 +280,14 @@ class Transaction:
         is_asked_for = self.is_explicit or bool(self.history.savepoints)
         return is_asked_for and self.history.isolation is Isolation.SERIALIZABLE
 
+    def accepts_follower(self) -> bool:
+        """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
+        return (
+            self.history.isolation is Isolation.SERIALIZABLE
+            and self.lock.holder is None  # else it must see the last holder's writes
+            and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
+        )
+
     def probes(self) -> list[Item]:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
         read_set = self.history.read_set

@@ -123,6 +123,8 @@ class Clock:
         self.latest = 0
         # A time to which this process has raised the watermark.
         self.watermark = 0
+        # The time of the last write that this process has sent. It may have been refused.
+        self.last_sent = 0
         # Some name is tracked, so triggers may move the clock.
         self.has_tracking = False
         with_lock(self)

@@ -32,7 +32,7 @@ _MOST_RUNS = 2000
 
 
 def read_locally(
-    transaction: Transaction, prepared: Prepared, access: Access
+    transaction: Transaction, prepared: Prepared, access: Access, options: CallOptions
 ) -> Flow[tuple[Outcome, int]]:
     """Return the rows of a query after the transaction's writes, and their time. Raises NeedsServer.
 
@@ -44,7 +44,7 @@ def read_locally(
     # Who has waited for a lock has to see what its last holder has written.
     is_current = prepared.original.locks or not is_serializable
     attempt = yield from _run(
-        transaction, workspace, Run(plan, prepared.rows, observation), is_current
+        transaction, workspace, Run(plan, prepared.rows, observation), options, is_current
     )
     return Outcome(attempt.columns, attempt.rows, len(attempt.rows)), workspace.time or 0
 
@@ -80,7 +80,7 @@ def write_locally(
     else:
         is_current = transaction.history.isolation is not Isolation.SERIALIZABLE
         attempt = yield from _run(
-            transaction, workspace, run, is_current and plan.shows is Shows.ROWS
+            transaction, workspace, run, options, is_current and plan.shows is Shows.ROWS
         )
         if attempt.error is not None:
             error = statement_error(str(attempt.error))
@@ -135,10 +135,13 @@ def _find_access(workspace: Workspace, prepared: Prepared, access: Access) -> Fi
 
 
 def _run(
-    transaction: Transaction, workspace: Workspace, run: Run, is_current: bool
+    transaction: Transaction, workspace: Workspace, run: Run, options: CallOptions, is_current: bool
 ) -> Flow[Attempt]:
+    read_options = options if transaction.accepts_follower() else None
     workspace.raise_limits(transaction.dry_runs.rows)
-    return transaction.abort_on_conflict(workspace.run(run, is_current=is_current))
+    return transaction.abort_on_conflict(
+        workspace.run(run, is_current=is_current, read_options=read_options)
+    )
 
 
 def _observation(workspace: Workspace, prepared: Prepared, access: Access) -> Observation:

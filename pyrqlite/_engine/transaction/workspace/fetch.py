@@ -1,13 +1,14 @@
-"""The query for a cover, and its result."""
+"""The query for a cover, the node that answers it, and its result."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from pyrqlite._engine.session import CallOptions, Session, send_statements
 from pyrqlite._plan.packed_read import unpack_rows
 from pyrqlite._plan.workspace.covers import Cover, Layout, Limits, NeedsServer, Row
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.messages import Item, Result, first_error, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.statement import parse_once
 from pyrqlite._transport.io import Flow, Sleep
@@ -47,6 +48,29 @@ def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capab
     if bound.templates:
         text = apply_templates(text, parse_once(text).placeholders, bound.templates)
     return item(text, bound.values)
+
+
+def ask_follower(
+    session: Session, items: Sequence[Item], options: CallOptions
+) -> Flow[Sequence[Result] | None]:
+    """Return the results of the clock and of fetches from any node; None if the leader has to be asked.
+
+    That is so unless reads with these options accept a follower, and it has all that this process knows of.
+    """
+    local, clock = session.database.local, session.database.clock
+    if local is not None and options.allows_local and local.knows_clock():
+        options = options.replace(level="none")
+    if options.read_kind.led:
+        return None
+    # Without `last_sent`, a client would conflict with its own last commit.
+    known = max(clock.latest, clock.last_sent, options.at_least or 0)
+    endpoint = options.read_endpoint._replace(is_transaction=True)
+    answer = yield from send_statements(
+        session, endpoint, items, options.timeout, options.read_kind
+    )
+    if first_error(answer.results) is not None or clock.read(answer.results[0]) < known:
+        return None
+    return answer.results
 
 
 def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:

@@ -12,12 +12,13 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeVar
 
 from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import Session, send_query
+from pyrqlite._engine.session import CallOptions, Session, send_query
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Digest, Observation, Write, conflict
 from pyrqlite._engine.transaction.workspace.fetch import (
+    ask_follower,
     fetch_item,
     limits_for,
     scale_for,
@@ -117,6 +118,11 @@ class Workspace:
         # The tables that were ever dropped, altered, or written by the server alone.
         self._disturbed: set[str | None] = set()
         self._is_closed = False
+        # The options of the running statement, if a follower may answer its fetches.
+        self._read_options: CallOptions | None = None
+        # It has fetched all its covers again. It stays with the leader, so that once is enough.
+        self._is_refreshed = False
+        self._has_checked_schema = False  # at the leader
         # By table: the loaded covers that no result rests on yet, the regions and the earliest time of all its
         # covers, and the tables whose rows may have gone into it.
         self._unshown: defaultdict[str, set[Cover]] = defaultdict(set)
@@ -192,27 +198,31 @@ class Workspace:
 
     # Statements
 
-    def run(self, run: Run, *, is_current: bool = False) -> Flow[Attempt]:
+    def run(
+        self, run: Run, *, is_current: bool = False, read_options: CallOptions | None = None
+    ) -> Flow[Attempt]:
         """Run a statement, and add it to the journal. Raises NeedsServer, and SerializationError.
 
-        If it `is_current`, it sees all that others have committed so far.
+        If it `is_current`, it sees all that others have committed so far. With `read_options` it fetches rows
+        where such a read would; else at the leader.
         """
         self._work += _WORK_OF_STATEMENT
         if (
             self._work > _WORK_BEFORE_PAUSE
         ):  # else a loop that needs no server could not be cancelled
             yield from self._wait_for(())
+        self._read_options = read_options
         if is_current and (self._fetched or run.observation is None):
             yield from self._fetch(())
         attempt = yield from self._run_with_fetches(run)
-        if self._is_outdated(self._shown_tables(run, attempt)):
+        if self._is_outdated(self._shown_tables(run, attempt)) or self._may_be_lag(run, attempt):
             # Else one statement would see two times: a sum with money that was moved in between.
             yield from self.refresh()
             attempt = yield from self._run_with_fetches(run)
         if attempt.error is not None and self._history.has_pragma:
             self._applied = len(self._journal)
             raise NeedsServer("a PRAGMA may have deferred its foreign keys")
-        if attempt.error is not None and self.time is None:
+        if attempt.error is not None and not self._has_checked_schema:
             self._applied = len(self._journal)
             yield from self._fetch(())  # the constraint may be one of an old schema
             attempt = yield from self._run_with_fetches(run)
@@ -221,6 +231,12 @@ class Workspace:
             self._journal.append(run)
         self._applied = len(self._journal)
         return attempt
+
+    def _may_be_lag(self, run: Run, attempt: Attempt) -> bool:
+        """Return whether a write may have failed only since a follower lags. No commit would find that out."""
+        if self._is_refreshed or not self._history.has_read_follower or run.plan.target is None:
+            return False
+        return attempt.error is not None or attempt.count < len(run.rows)
 
     def put_off(self, run: Run) -> None:
         """Add a write whose result is certain. It runs when a later statement needs the sandbox."""
@@ -501,15 +517,26 @@ class Workspace:
         session, read_set = self._session, self._history.read_set
         probes = [] if read_set.is_empty else [read_set.probe()]
         items = [versions.CLOCK, *self._items(covers, len(covers)), *probes]
-        clock, *results = (yield from send_query(session, items)).results
+        clock, *results = yield from self._send(items, needs_leader=not covers)
         found = yield from unpack_covers(covers, results)
         time = self.time = session.database.clock.read(clock)
         if probes:
             read_set.confirm(results.pop(), time)
         read_set.add({}, time)
         self._store_all(found, time)
-        check_version(session, clock)
         self.check_schema((yield from current_schema(session)))
+
+    def _send(self, items: Sequence[Item], *, needs_leader: bool) -> Flow[Sequence[Result]]:
+        session, options = self._session, self._read_options
+        if options is not None and not (needs_leader or self._is_refreshed):
+            results = yield from ask_follower(session, items, options)
+            if results is not None:
+                self._history.note_follower_read()
+                return results
+        results = (yield from send_query(session, items)).results
+        check_version(session, results[0])
+        self._has_checked_schema = True
+        return results
 
     def _items(self, covers: Iterable[Cover], sharing: int) -> list[Item]:
         limits, capabilities = (
@@ -539,6 +566,7 @@ class Workspace:
         """Run the journal on the covers of this time. Raises SerializationError if a result is another."""
         found = yield from unpack_covers([*self._fetched], results)
         old, self._fetched, self.time = self._fetched, {}, time
+        self._is_refreshed = True
         self._history.forget_covers(time)
         self._watched.clear()
         self._oldest.clear()

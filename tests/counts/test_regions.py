@@ -1,0 +1,140 @@
+"""A client beside a follower, far from the leader."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from django.db import transaction
+from django.db.models import F
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._engine.local import file_freshness, node_file
+from pyrqlite._engine.local import read as local_read
+from pyrqlite._engine.transaction import commit
+from pyrqlite._transport import Transport
+from pyrqlite._transport.io import Request, Response
+from pyrqlite.node import Node
+from rqlite_embedded import EmbeddedServer
+from tests.counts import catalog
+from tests.counts.catalog import Article, Maker
+from tests.counts.meter import Cost, is_logged, measure
+from tests.plain_http import send_once
+from tests.transactions.clients import query
+from tests.worlds import replace_transport
+
+
+def round_trips(cost: Cost) -> int:
+    """One for each request to the leader, and one more if the leader needs a quorum."""
+    far = [each for each in cost.requests if "level=none" not in each.target]
+    return sum(2 if is_logged(each) or "linearizable" in each.target else 1 for each in far)
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, 10),
+        ({"level": "none"}, 5),
+        pytest.param({"local": "auto"}, 5, marks=pytest.mark.rqlited),
+    ],
+    ids=["default", "none", "local"],
+)
+def test_a_checkout(
+    url: str, options: dict[str, Any], expected: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", math.inf)
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", math.inf)
+    monkeypatch.setattr(local_read, "_SECONDS", 60.0)
+    catalog.create(url, "article", 10)
+
+    def checkout() -> None:
+        with transaction.atomic():
+            Maker.objects.get(pk=1)
+            Article.objects.get(pk=3)
+            maker = Maker.objects.create()
+            for n in range(3):  # each fetches the row that might have its name
+                Article.objects.create(name=f"line {n} of {maker.pk}", maker=maker)
+            Article.objects.filter(pk=3).update(stock=F("stock") + 1)
+
+    with catalog.django_at(url, **options):
+        for _ in range(4):  # a new process reserves few keys at a time
+            checkout()
+        assert round_trips(measure(checkout)) <= expected
+        assert Article.objects.get(pk=3).stock == 10
+
+
+@dataclass
+class StoppedFollower:
+    """A transport that sends all reads of the level none to an old copy of the database."""
+
+    inner: Transport
+    copy: Node
+
+    def send(self, node: Node, request: Request) -> Response:
+        return self.inner.send(self.copy if "level=none" in request.target else node, request)
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+@pytest.fixture
+def leader(url: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)"
+        )
+        yield connection
+
+
+@pytest.fixture
+def lagging(url: str, leader: Connection, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
+    """A connection whose follower gets no more writes."""
+    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", math.inf)
+    with ExitStack() as stack:
+        follower = stack.enter_context(EmbeddedServer(None))
+        connection = stack.enter_context(closing(pyrqlite.connect(url, level="none")))
+        copy = stack.enter_context(closing(pyrqlite.connect(follower.url, autocommit=True)))
+        connection.execute("DELETE FROM t")  # loads the schema
+        connection.rollback()
+        send_once(follower.url, "POST", "/db/load", send_once(url, "GET", "/db/backup").body)
+        [node] = copy.session.cluster.nodes.seeds
+        replace_transport(connection, lambda inner: StoppedFollower(inner, node))
+        yield connection
+        connection.rollback()
+
+
+def write_outside(url: str, sql: str) -> None:
+    """Write as another program, which moves no clock."""
+    body, headers = json.dumps([sql]).encode(), {"Content-Type": "application/json"}
+    send_once(url, "POST", "/db/execute", body, headers)
+
+
+def test_the_commit_validates_the_rows_of_a_follower(url: str, lagging: Connection) -> None:
+    write_outside(url, "UPDATE t SET n = 10")
+    increment = "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n"
+    assert query(lagging, increment) == [(1,)]
+    with pytest.raises(pyrqlite.SerializationError):
+        lagging.commit()
+    lagging.rollback()
+    assert query(lagging, increment) == [(11,)]
+
+
+@pytest.mark.parametrize(
+    "write", ["INSERT INTO t VALUES (1, 1)", "UPDATE t SET n = 1 WHERE id = 2"]
+)
+def test_no_write_fails_since_a_follower_lags(url: str, lagging: Connection, write: str) -> None:
+    write_outside(url, "UPDATE t SET id = 2")
+    assert lagging.execute(write).rowcount == 1
+    lagging.commit()
+
+
+def test_a_client_does_not_conflict_with_itself(lagging: Connection) -> None:
+    for n in (1, 2, 3):
+        assert query(lagging, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n") == [(n,)]
+        lagging.commit()
