@@ -273,9 +273,16 @@ class NodeFile:
         except apsw.SQLError:
             return False  # the server has to say what is wrong with it
         tables = {access[1] for access in self._accesses if access[0] == apsw.SQLITE_READ}
+        # SQLite 3.55 also reports the functions in the DEFAULT of a column, which a query does not call.
+        text = query.original.text.lower()
+        actions = {
+            action
+            for action, _, name, _, view in self._accesses
+            if action != apsw.SQLITE_FUNCTION or view is not None or name.lower() in text
+        }
         return (
             not any(str(detail).startswith("SCAN") for *_, detail in plan)
-            and {access[0] for access in self._accesses} <= {apsw.SQLITE_SELECT, apsw.SQLITE_READ}
+            and actions <= {apsw.SQLITE_SELECT, apsw.SQLITE_READ}
             and all(_is_ordinary(schema, name) for name in tables)
         )
 
