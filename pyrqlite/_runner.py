@@ -6,6 +6,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable
+from concurrent import futures
 from typing import TypeVar
 
 from pyrqlite._transport.io import (
@@ -41,6 +42,8 @@ def run(
             try:
                 if isinstance(step, Send):
                     answer = send(step.node, _watched(step, send, sleep, send_all))
+                elif isinstance(step, Sleep) and step.wakeup is not None:
+                    futures.wait([step.wakeup], step.seconds)
                 elif isinstance(step, Sleep):
                     sleep(step.seconds)
                 else:

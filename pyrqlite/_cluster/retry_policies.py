@@ -106,7 +106,7 @@ def with_deadline(
             if left <= 0 and isinstance(step, SendAll):
                 step = flow.send([])
                 continue
-            if left <= 0 or (isinstance(step, Sleep) and step.seconds >= left):
+            if left <= 0 or (isinstance(step, Sleep) and not step.wakeup and step.seconds >= left):
                 step = flow.throw(DeadlineExceeded(f"the deadline of {seconds:g} s is over"))
                 continue
             try:
@@ -126,9 +126,7 @@ def with_deadline(
 def _shortened(
     step: Send | Sleep | SendAll, left: float, end: float, clock: Callable[[], float]
 ) -> Send | Sleep | SendAll:
-    if isinstance(step, Sleep):
-        return step
-    if isinstance(step, SendAll):
+    if isinstance(step, Sleep | SendAll):
         return step._replace(seconds=min(step.seconds, left))
     request = step.request
     timeout = left if request.timeout is None else min(request.timeout, left)

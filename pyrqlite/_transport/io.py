@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Generator, Mapping, Sequence
+from concurrent.futures import Future
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote
@@ -142,9 +143,10 @@ class Send(NamedTuple):
 
 
 class Sleep(NamedTuple):
-    """Wait for so many seconds."""
+    """Wait for so many seconds, or until `wakeup` is done. Any thread may finish that, and none can cancel it."""
 
     seconds: float
+    wakeup: Future[None] | None = None
 
 
 class SendResult(NamedTuple):

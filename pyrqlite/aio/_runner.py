@@ -34,7 +34,7 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
                 if isinstance(step, Send):
                     answer = await send(step.node, _watched(step, send))
                 elif isinstance(step, Sleep):
-                    await asyncio.sleep(step.seconds)
+                    await _sleep(step)
                 else:
                     answer = await _send_all(step, send)
             except TransportError as error:
@@ -46,6 +46,17 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
                 step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
+
+
+async def _sleep(step: Sleep) -> None:
+    if step.wakeup is None:
+        await asyncio.sleep(step.seconds)
+        return
+    woken = asyncio.wrap_future(step.wakeup)
+    try:
+        await asyncio.wait([woken], timeout=step.seconds)
+    finally:
+        woken.cancel()  # else a late wakeup would call a loop that may be closed
 
 
 def _watched(step: Send, send: AsyncSender) -> Request:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Iterable
+from concurrent.futures import Future
 from typing import Any
 
 from pyrqlite._forks import with_lock
@@ -42,11 +43,13 @@ def first_other(names: Iterable[str], holder: str) -> Item:
     """Return the query for the holder of the lowest ticket for any of these names, before those of `holder`.
 
     Tickets have the same numbers again and again, so only the holder says whether it is still the same.
+    The second column is the number of holders ahead.
     """
     asked = sorted(names)
     marks = ",".join("?" * len(asked))
     return item(
-        f"SELECT holder, min(ticket) FROM {QUEUE} AS other WHERE name IN ({marks}) AND holder <> ? AND ticket < "
+        f"SELECT holder, count(DISTINCT holder), min(ticket) FROM {QUEUE} AS other "
+        f"WHERE name IN ({marks}) AND holder <> ? AND ticket < "
         f"(SELECT min(ticket) FROM {QUEUE} AS own WHERE own.name = other.name AND own.holder = ?)",
         [*asked, holder, holder],
     )
@@ -85,14 +88,20 @@ class LocalQueue:
     def __init__(self) -> None:
         with_lock(self)
         self._waiting: dict[str, frozenset[str]] = {}
+        self._wakeups: dict[str, Future[None]] = {}
         # Holders whose transactions were rolled back, and whose tickets still exist.
         self.abandoned: set[str] = set()
         self._first_since: dict[str, float] = {}
 
-    def join(self, names: frozenset[str], holder: str) -> None:
-        """Add a holder that waits for these names."""
+    def join(self, names: frozenset[str], holder: str) -> Future[None]:
+        """Add a holder that waits for these names. The future is done when those before it have left."""
+        wakeup: Future[None] = Future()
+        wakeup.set_running_or_notify_cancel()  # a wait that ends must not cancel it
         with self._lock:
             self._waiting[holder] = names
+            if self.first_before(holder) is not None:
+                self._wakeups[holder] = wakeup
+        return wakeup
 
     def first_before(self, holder: str) -> str | None:
         """Return the first holder before this one that has or waits for one of its names."""
@@ -121,6 +130,12 @@ class LocalQueue:
             return not all(map(names.isdisjoint, self._waiting.values()))
 
     def leave(self, holder: str) -> None:
-        """Remove a holder, so that others can go on."""
+        """Remove a holder, and wake those whose turn it is."""
         with self._lock:
             self._waiting.pop(holder, None)
+            due = [each for each in self._wakeups if self.first_before(each) is None]
+            wakeups = [*map(self._wakeups.pop, due)]
+            for each in due:  # those behind it sleep, and cannot note this
+                self.first_since(each, time.monotonic())
+        for wakeup in wakeups:
+            wakeup.set_result(None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 
 from pyrqlite._cluster.retry_policies import with_deadline
@@ -22,7 +23,8 @@ from pyrqlite.errors import Error, OperationalError, ProgrammingError
 _LOCK_SECONDS = 2.0
 # Who never waits for so long overtakes a holder that is older. Else the lock of a dead one could stay for good.
 _FORGOTTEN_SECONDS = 60.0
-_PAUSE_SECONDS = 0.003
+# Nothing can wake another process. It asks after a pause for each holder ahead, which grows while the first stays.
+_FIRST_PAUSE_SECONDS, _PAUSE_GROWTH, _LONGEST_PAUSE_SECONDS = 0.004, 1.5, 0.1
 
 
 class _LockTimer:
@@ -50,6 +52,14 @@ class _LockTimer:
             )
             raise error
         return False
+
+    def seconds_left(self, first: str) -> float:
+        """Return for how long `may_overtake` will say no."""
+        now = time.monotonic()
+        end = self._queue.first_since(first, now) + _LOCK_SECONDS
+        if self._timeout is not None:
+            end = min(end, self._began + self._timeout)
+        return max(end - now, 0.0)
 
 
 def lock_timeout(session: Session) -> float | None:
@@ -80,31 +90,37 @@ class Lock:
         database = self._session.database
         holder = self.holder = lock_queue.new_holder()
         timer = _LockTimer(database.locks, lock_timeout(self._session))
-        database.locks.join(names, holder)
+        wakeup = database.locks.join(names, holder)
         try:
             yield from release_locks(self._session)
-            yield from self._wait_in_process(holder, timer)
+            yield from self._wait_in_process(holder, wakeup, timer)
             yield from self._wait_in_cluster(names, holder, timer)
         except BaseException:
             self.abandon()
             raise
 
-    def _wait_in_process(self, holder: str, timer: _LockTimer) -> Flow[None]:
+    def _wait_in_process(self, holder: str, wakeup: Future[None], timer: _LockTimer) -> Flow[None]:
         queue = self._session.database.locks
         while (other := queue.first_before(holder)) is not None:
             if timer.may_overtake(other):
                 queue.leave(other)
-            yield Sleep(_PAUSE_SECONDS)
+            else:
+                yield Sleep(timer.seconds_left(other), wakeup)
 
     def _wait_in_cluster(self, names: frozenset[str], holder: str, timer: _LockTimer) -> Flow[None]:
         session = self._session
         query = lock_queue.first_other(names, holder)
         take = [lock_queue.take(names, holder), query]
         results = yield from retry_missing_table(session, QUEUE, lambda: _send(session, *take))
-        while (other := results[-1].check().values[0][0]) is not None:
+        previous, pause = None, 0.0
+        while (row := results[-1].check().values[0])[0] is not None:
+            other, ahead, _ = row
+            pause = pause * _PAUSE_GROWTH if other == previous else _FIRST_PAUSE_SECONDS * ahead
+            previous, pause = other, min(pause, _LONGEST_PAUSE_SECONDS)
             if timer.may_overtake(other):
                 yield from _send(session, lock_queue.release([other]))
-            yield Sleep(_PAUSE_SECONDS)
+            else:
+                yield Sleep(min(pause, timer.seconds_left(other)))
             results = (yield from send_query(session, [query])).results
             if results[-1].error == f"no such table: {QUEUE}":
                 return  # a restore has ended all locks

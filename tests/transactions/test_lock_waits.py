@@ -1,0 +1,84 @@
+"""What it costs to wait for a lock."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+
+from pyrqlite import Connection
+from pyrqlite._engine.transaction import locks
+from pyrqlite._engine.transaction.lock_queue import LocalQueue, new_holder
+from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._transport.io import Request, Sleep
+from tests.plain_http import send_once
+from tests.servers import RunningServer
+from tests.transactions.clients import Connect, counting
+
+
+class Sleeps(list[float]):
+    """Notes the seconds of each wait. Only those that can be woken take any time."""
+
+    def __init__(self) -> None:
+        self.begun = threading.Event()
+
+    def __call__(self, seconds: float, wakeup: Future[None] | None = None) -> Sleep:
+        self.append(seconds)
+        self.begun.set()
+        return Sleep(seconds if wakeup else 0, wakeup)
+
+
+@pytest.fixture
+def sleeps(monkeypatch: pytest.MonkeyPatch) -> Sleeps:
+    noted = Sleeps()
+    monkeypatch.setattr(locks, "Sleep", noted)
+    monkeypatch.setattr(locks, "_LOCK_SECONDS", 60.0)
+    return noted
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_a_waiter_of_the_same_process_is_woken(
+    one: Connection, connect: Connect, sleeps: Sleeps, end: str
+) -> None:
+    waiter = connect(lock_timeout=60)
+    one.lock("report")
+    one.execute("INSERT INTO k VALUES ('a', 1)")
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(waiter.lock, "report")
+        assert sleeps.begun.wait(20)
+        assert count_tickets(connect(autocommit=True)) == 1
+        assert len(sleeps) == 1
+        assert sleeps[0] > 20
+        getattr(one, end)()
+        waiting.result(20)
+
+
+def count_tickets(connection: Connection) -> int:
+    return len(connection.execute(f"SELECT * FROM {QUEUE}").fetchall())
+
+
+def test_a_waiter_of_another_process_backs_off(
+    one: Connection, other: Connection, server: RunningServer, sleeps: Sleeps
+) -> None:
+    one.lock("report")
+    one.rollback()
+    other.execute(f"INSERT INTO {QUEUE} (name, holder) VALUES ('lock report', ?)", [new_holder()])
+
+    def release_after_a_second(_: Request) -> None:
+        if sum(sleeps) >= 1:
+            send_once(server.url, "POST", "/db/execute", f'["DELETE FROM {QUEUE}"]'.encode())
+
+    sent = counting(one)
+    sent.before = release_after_a_second
+    one.lock("report")
+    assert 1 <= sum(sleeps) <= 1.1
+    assert len(sent.requests) <= 20
+
+
+def test_only_those_are_woken_whose_turn_it_is() -> None:
+    queue = LocalQueue()
+    queue.join(frozenset("ab"), "holder")
+    wakeups = [queue.join(frozenset(name), str(place)) for place, name in enumerate("aab")]
+    queue.leave("holder")
+    assert [each.done() for each in wakeups] == [True, False, True]
