@@ -160,6 +160,7 @@ def _plan_rows(statement: Statement, schema: Schema) -> AccessPlan:
     write_set = {
         *map(Region.whole_table, found.written),
         *map(Region.unspecified_rows, found.written),
+        *(Partition.by_existence(name).unspecified for name in found.vacated),
     }
     wide = Access(read_set, frozenset(write_set), tables, found.written)
     return AccessPlan(wide, _narrow(statement.tree, schema, found, wide))
@@ -322,12 +323,13 @@ def _narrow_change(
         if len(each) == 1
     }
     new_row = {**known, **cells}
+    always = {target.whole, *map(Region.vacated_keys, found.vacated)}
 
     def narrow(values: Sequence[Value]) -> Access | None:
         if (buckets := match.buckets(values)) is None:
             return None
         rows = frozenset(map(key.region, buckets))
-        write_set = rows | {target.whole, *_entered(lookups, new_row, values)}
+        write_set = rows.union(always, _entered(lookups, new_row, values))
         if isinstance(write, tree.Delete):
             write_set |= {*map(Partition.by_existence(target.name).region, buckets)}
         return Access(rows | {target.unspecified}, write_set, wide.tables, wide.written)

@@ -29,6 +29,7 @@ class Footprint(NamedTuple):
     is_direct: bool  # it writes at most one table, once, and no view or trigger takes part
     rekeyed: frozenset[str]  # the tables whose rowids it sets, or into which a trigger inserts
     deleted: frozenset[str]  # the tables of a DELETE
+    vacated: frozenset[str]  # the tables in which a row may be deleted, or lose a unique value
 
 
 class _Action(NamedTuple):
@@ -88,6 +89,7 @@ class Footprints:
             is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
             rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
             deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
+            vacated=self._vacated(statement.tree, writes),
         )
 
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
@@ -103,6 +105,22 @@ class Footprints:
         if enforced is None or ignored is None:
             return None
         return {each.table for each in Counter(enforced) - Counter(ignored) if each.is_write}
+
+    def _vacated(self, node: tree.Node, writes: list[_Action]) -> frozenset[str]:
+        written = frozenset(each.table for each in writes)
+        triggers = [each.definition for name in written for each in self._triggers.get(name, ())]
+        for step in (node, *triggers, *(step for each in triggers for step in each.children())):
+            replaces = isinstance(step, tree.Write) and step.resolution == "REPLACE"
+            if replaces or isinstance(step, tree.Unknown):
+                return written  # SQLite does not report the rows that it replaces
+        return frozenset(each.table for each in writes if self._vacates(each))
+
+    def _vacates(self, write: _Action) -> bool:
+        table = self._tables.get(write.table)
+        if table is None or table.kind != "table":
+            return False
+        sets_key = write.verb == "UPDATE" and write.column in ("rowid", *table.unique_columns)
+        return sets_key or write.verb == "DELETE" or table.resolves_conflicts
 
     def _rekeys(self, write: _Action) -> bool:
         if write.verb == "INSERT":

@@ -372,6 +372,12 @@ class Table:
         return frozenset(name for name in found if self.column(name) is not None)
 
     @cached_property
+    def unique_columns(self) -> frozenset[str]:
+        """The columns, folded, on which the primary key and the unique indexes depend; perhaps more."""
+        key = frozenset(fold(column.name) for column in self.primary_key)
+        return key.union(*map(self.depends_on, self.unique_indexes))
+
+    @cached_property
     def keys(self) -> tuple[tuple[Column, ...], ...]:
         """The sets of columns of which no two rows have the same values, and none a NULL, in the
         collations of the columns. The rowid comes first."""

@@ -11,7 +11,7 @@ import json
 
 from pyrqlite._engine.transaction.versions import TIME
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import ANYTHING, Region
+from pyrqlite._plan.regions import ANYTHING, Partition, Region
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.layout import one_line
@@ -31,7 +31,13 @@ _EVENTS = ("INSERT", "UPDATE", "DELETE")
 
 def track(table: str) -> list[str]:
     """Return the statements that create the triggers of a table."""
-    write_set = (ANYTHING, Region.unspecified_rows(fold(table)), Region.whole_table(fold(table)))
+    name = fold(table)
+    write_set = (
+        ANYTHING,
+        Region.unspecified_rows(name),
+        Region.whole_table(name),
+        Partition.by_existence(name).unspecified,
+    )
     rows = ", ".join(f"({quote_text(region)})" for region in write_set)
     triggers = [
         one_line(f"""

@@ -7,10 +7,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._plan.clauses import Cells, column_of, has_subquery, inserted_rows
+from pyrqlite._plan.clauses import (
+    Cells,
+    assigned_cells,
+    column_of,
+    has_subquery,
+    inserted_rows,
+    names_in,
+)
 from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
-from pyrqlite._plan.footprint import footprint
+from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
+from pyrqlite._plan.row_keys import inserted_columns
 from pyrqlite._plan.workspace.alike import check_alike
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer, Row
 from pyrqlite._plan.workspace.hooks import is_search_index
@@ -44,7 +52,7 @@ class Shows(enum.Enum):
     """What the result of a successful statement depends on. The commit validates no more than that."""
 
     NOTHING = enum.auto()  # an INSERT of values: it has this result, or the commit fails
-    EXISTENCE = enum.auto()  # an UPDATE by key, if it has found its row
+    EXISTENCE = enum.auto()  # an UPDATE by key or an upsert, if it has found its row
     ROWS = enum.auto()
 
 
@@ -66,6 +74,7 @@ class WorkspacePlan:
     plain_rows: Sequence[Cells] = ()
     # Its count of all changes is the server's, and is validated.
     counts_all: bool = False
+    changed: Scan | None = None  # the rows of an UPDATE or DELETE
 
     def accepts_all(self, rows: Sequence[Row]) -> bool:
         """Return whether it is an INSERT that succeeds for these values if its keys are free."""
@@ -100,7 +109,11 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     resolutions = {each.resolution for each in (node, *steps)}
     resolutions = resolutions.union(*(resolutions_of(each.table) for each in tables))
     may_skip = "IGNORE" in resolutions or any(trigger.ignores for trigger in triggers)
-    shows = Shows.ROWS if may_skip else _shows(node, scans)
+    shows = Shows.ROWS if may_skip else _shows(node, target.table, scans)
+    if shows is Shows.EXISTENCE and not _has_certain_keys(
+        node, target, footprint(statement, schema)
+    ):
+        shows = Shows.ROWS
     has_side_effects = bool(triggers) or len(written) > 1
     return WorkspacePlan(
         statement.text,
@@ -113,6 +126,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
         is_direct=not triggers,
         allows_one_row=scans.target is not None and not all(map(_only_adds, steps)),
         plain_rows=() if triggers else _plain_rows(node, target.table, schema),
+        changed=scans.target,
         counts_all=len(tables) == len(written) and (shows is Shows.ROWS or not has_side_effects),
     )
 
@@ -148,7 +162,7 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> WorkspacePlan:
     )
 
 
-def _shows(write: tree.Write, scans: Scans) -> Shows:
+def _shows(write: tree.Write, table: Table, scans: Scans) -> Shows:
     match write:
         case tree.Insert(query=None, upserts=[]) if not has_subquery(write):
             return Shows.NOTHING
@@ -156,7 +170,42 @@ def _shows(write: tree.Write, scans: Scans) -> Shows:
             scans.target, write.where
         ):
             return Shows.EXISTENCE
+        case tree.Insert(query=None, returning=None, rows=[_], upserts=[upsert]):
+            if _updates_by_values(write, upsert, table):
+                return Shows.EXISTENCE
     return Shows.ROWS
+
+
+def _has_certain_keys(write: tree.Write, target: Layout, found: Footprint | None) -> bool:
+    """Return whether the unique values that a write leaves in its table do not depend on other columns.
+
+    Else a trigger might delete the row before it is counted, or `SET id = n` move it away from a later UPDATE.
+    """
+    if found is None or target.table.resolves_conflicts:
+        return False
+    if target.name not in found.vacated | found.rekeyed:
+        return True
+    cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else None
+    if cells is None or not found.is_direct:
+        return False
+    return all(cells[name] for name in target.table.unique_columns.intersection(cells))
+
+
+def _updates_by_values(insert: tree.Insert, upsert: tree.Upsert, table: Table) -> bool:
+    """Return whether an upsert of one row updates any row in its way, which its own values determine."""
+    if not upsert.assignments or upsert.where:
+        return False
+    if table.without_rowid and len(table.unique_indexes) > 1:
+        return False  # nothing tells whether it has inserted the row, with its other unique values
+    # The driver guards a reserved key by a query. That does not matter to a conflict in other columns.
+    cells = zip(inserted_columns(insert, table), insert.rows[0].items, strict=False)
+    queried = [table.column(name) for name, value in cells if has_subquery(value)]
+    if not queried:
+        return True
+    if (key := table.rowid_column) is None or queried != [key] or not upsert.index:
+        return False
+    named = [table.column(name) for each in upsert.index for name in names_in(each)]
+    return all(each and each is not key and not each.generated for each in named)
 
 
 def _is_only_by_key(scan: Scan, where: tree.Expression | None) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer
 from pyrqlite._plan.workspace.scans import Scans
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Table
 
 # After such an error, more or less than the statement is undone.
@@ -38,10 +37,8 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
         return True
     if scans.target is None or scans.target.is_single:
         return False
-    unique = {fold(column.name) for column in table.primary_key}
-    unique = unique.union(*map(table.depends_on, table.unique_indexes))
     reads_itself = sum(scan.layout.table is table for scan in scans.all) > 1
-    return bool(assigned) and (reads_itself or not unique.isdisjoint(assigned))
+    return bool(assigned) and (reads_itself or not table.unique_columns.isdisjoint(assigned))
 
 
 def keeps_rows(ddl: tree.Node) -> bool:

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan import access, regions
+from pyrqlite._plan.footprint import Footprints
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.workspace import regions as cover_regions
 from pyrqlite._plan.workspace.covers import Cover
@@ -108,7 +109,7 @@ def check_covers(seed: int) -> None:
                     )
                 if rows and not now and cover.columns in case.layout.keys:
                     existence = cover_regions.existence_of(case.layout, cover)
-                    assert existence is None or written & existence, (cover, write)
+                    assert written & existence, (cover, write)
 
 
 @examples(60)
@@ -119,6 +120,11 @@ def test_regions_meet_if_a_write_changes_a_result_or_a_cover(seed: int) -> None:
 
 
 SABOTAGES: dict[str, tuple[object, str, object]] = {
+    "REPLACE": (
+        Footprints,
+        "_vacated",
+        lambda own, _, writes: {each.table for each in writes if own._vacates(each)},
+    ),
     "conversions": (regions, "_is_unconverted", lambda *_: True),
     "keys that are blobs": (access, "bucket_sql", lambda column: f"CAST({column} AS TEXT)"),
     "the other columns of a cover": (
@@ -131,6 +137,7 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left_out", SABOTAGES)
 def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*SABOTAGES[left_out])

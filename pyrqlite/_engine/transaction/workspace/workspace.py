@@ -129,6 +129,8 @@ class Workspace:
         self._watched: defaultdict[str, set[Region]] = defaultdict(set)
         self._oldest: dict[str, int] = {}
         self._sources: defaultdict[str, set[str]] = defaultdict(set)
+        # The tables in which a trigger, a cascade or REPLACE has kept or made rows because of what it has read.
+        self._with_uncertain_keys: set[str] = set()
         self._follow(history)
 
     def _follow(self, history: History) -> None:
@@ -375,9 +377,11 @@ class Workspace:
             self._history.observe_locally(run.observation, existence)
         elif tables := self._shown_tables(run, attempt):
             self._show(run.observation, tables)
-        if not run.plan.is_direct or len(attempt.read) > 1:
+        if not run.plan.is_direct or run.plan.may_replace or len(attempt.read) > 1:
             for layout in run.plan.written:
                 self._sources[layout.name] |= attempt.read
+                if layout is not run.plan.target or run.plan.shows is not Shows.EXISTENCE:
+                    self._with_uncertain_keys.add(layout.name)
 
     def _conflict(self, run: Run) -> SerializationError:
         assert run.observation is not None
@@ -395,20 +399,21 @@ class Workspace:
         return reachable(tables, lambda table: self._sources.get(table, ()))
 
     def _existence(self, run: Run, attempt: Attempt) -> dict[Region, int] | None:
-        """Return the regions of an UPDATE that shows only that its rows exist. So increments do not conflict."""
+        """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
         if run.plan.shows is not Shows.EXISTENCE or attempt.error or run.is_undone:
             return None
-        scan = run.plan.scans[0]
-        name = scan.layout.name
-        # A trigger of an earlier write may have kept the row because of what it has read.
-        if attempt.count != len(run.rows) or self._sources.get(name) or name not in self._oldest:
+        if self._history.changes_schema:  # others do not note the values of a new unique index
+            return None
+        layout, scan = run.plan.target, run.plan.changed
+        assert layout is not None
+        name, has_inserted = layout.name, attempt.rowid is not None or attempt.has_implicit_rowid
+        if has_inserted or attempt.count != len(run.rows):
+            return None
+        if name in self._with_uncertain_keys or name not in self._oldest:
             return None
         regions: set[Region] = set()
         for values in run.rows:
-            cover = scan.only_cover(values)
-            if not (found := cover and existence_of(scan.layout, cover)):
-                return None
-            regions |= found
+            regions |= existence_of(layout, scan.only_cover(values) if scan else None)
         return dict.fromkeys(regions, self._oldest[name])
 
     def _show(self, observation: Observation, tables: Iterable[str]) -> None:
