@@ -26,6 +26,7 @@ __all__ = [
     "OutcomeUnknownError",
     "PerformanceWarning",
     "ProgrammingError",
+    "RowcountWarning",
     "SerializationError",
     "UncommittedWarning",
     "UnreachableError",
@@ -157,6 +158,10 @@ class DeterminismWarning(UserWarning):
 
 class PerformanceWarning(UserWarning):
     """A transaction gets slower with each statement. The text names the statement and the reason."""
+
+
+class RowcountWarning(UserWarning):
+    """A commit was applied, but a write has changed another number of rows than its `rowcount` said."""
 
 
 class UncommittedWarning(UserWarning):

@@ -24,6 +24,7 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
     """Replace the database of these nodes and run the program. Raise the first Difference."""
     with warnings.catch_warnings(), ExitStack() as stack:
         warnings.simplefilter("ignore", pyrqlite.errors.DeterminismWarning)
+        warnings.simplefilter("error", pyrqlite.RowcountWarning)
         # The only look inside. A slow commit repeats its reads, so the load of the machine would hide faults.
         unchecked = "pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS"
         stack.enter_context(mock.patch(unchecked, 0 if program.is_slow else math.inf))

@@ -32,7 +32,13 @@ from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import OperationalError, ProgrammingError, SerializationError
+from pyrqlite.errors import (
+    OperationalError,
+    ProgrammingError,
+    RowcountWarning,
+    SerializationError,
+    warn,
+)
 
 # Other clients may change the same names all the time, but not what was read.
 _MOST_ATTEMPTS = 30
@@ -65,9 +71,12 @@ class Commit:
             yield from make_consistent(self._session, self._history)
             yield from self._lock.release()
             return
-        yield from self._apply_and_unlock()
+        results = yield from self._apply_and_unlock()
         if self._history.changes_schema:
             yield from note_schema_change(self._session)
+        _compare_counts(
+            self._history, results
+        )  # last, since a filter may make its warning an error
 
     def _unversioned_reads(self) -> list[Observation]:
         """Return the reads that may be stale although no version says so, which would be a lost update."""
@@ -109,7 +118,7 @@ class Commit:
             regions |= step.access.wide if step.access.has_known_tables else step.access.read_set
         return dict.fromkeys(regions, time) | history.observed()
 
-    def _apply_and_unlock(self) -> Flow[None]:
+    def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
         session, history = self._session, self._history
         items = history.items
@@ -131,6 +140,7 @@ class Commit:
         ):
             # Else a client that never conflicts takes no lock, and starves those that wait for one.
             session.contended_names = shared
+        return results
 
     def _apply_writes(self, items: Sequence[Item]) -> Flow[Sequence[Result]]:
         """Send the writes and the statements for the queue, and return their results."""
@@ -195,6 +205,22 @@ class Commit:
         if has_hold:
             yield from _send_hold(session, versions.END_HOLD)
         return answer
+
+
+def _compare_counts(history: History, results: Sequence[Result]) -> None:
+    """Warn if the workspace has told another count than the commit had. An error would make programs repeat it."""
+    if results[0].rows_affected < 0:
+        return  # the answer was lost
+    end = 0
+    for write in history.writes:
+        start, end = end, end + len(write.items)
+        count = sum([result.rows_affected for result in results[start:end]])
+        if write.is_local and write.rowcount not in (-1, count):
+            warn(
+                f"the transaction is committed, but a write has changed {count} rows and its rowcount was "
+                f"{write.rowcount}: check the data. The statement: {write.statement}",
+                RowcountWarning,
+            )
 
 
 def _send_hold(session: Session, item: Item) -> Flow[None]:

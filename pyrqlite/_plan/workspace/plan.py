@@ -19,7 +19,7 @@ from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
-from pyrqlite._plan.workspace.alike import check_alike
+from pyrqlite._plan.workspace.alike import check_alike, check_upsert
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer, Row
 from pyrqlite._plan.workspace.hooks import is_search_index
 from pyrqlite._plan.workspace.scans import Scan, Scans
@@ -75,6 +75,11 @@ class WorkspacePlan:
     # Its count of all changes is the server's, and is validated.
     counts_all: bool = False
     changed: Scan | None = None  # the rows of an UPDATE or DELETE
+
+    @property
+    def has_links(self) -> bool:
+        """Whether the rows of one scan decide which rows another one needs."""
+        return any(scan.links for scan in self.scans)
 
     def accepts_all(self, rows: Sequence[Row]) -> bool:
         """Return whether it is an INSERT that succeeds for these values if its keys are free."""
@@ -150,6 +155,8 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> WorkspacePlan:
         raise NeedsServer("not every SQLite allows its LIMIT")
     target = layouts[node.target.name.folded]
     check_resolutions(node, target.table)
+    for upsert in node.walk(tree.Upsert):
+        check_upsert(upsert, target.table)
     return WorkspacePlan(
         statement.text,
         schema,

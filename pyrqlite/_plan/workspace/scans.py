@@ -65,6 +65,11 @@ class Scan:
         """Whether its terms are one value for each column of a key, and no others."""
         return 0 < len(self._key_operands[0]) == len(self.terms)
 
+    @property
+    def links(self) -> list[Link]:
+        """Its terms that are links."""
+        return [term for term in self.terms.values() if isinstance(term, Link)]
+
     def only_cover(self, values: Row) -> Cover | None:
         """Return its cover if these values of the statement give one key; else None."""
         key, operands = self._key_operands

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pyrqlite._plan.clauses import has_subquery
+from pyrqlite._plan.workspace.alike import check_upsert
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer
 from pyrqlite._plan.workspace.scans import Scans
 from pyrqlite._sql import tree
@@ -18,6 +20,12 @@ def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
     assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}
     if any(map(table.is_rowid, assigned)):  # no trigger for UPDATE OF would notice
         raise NeedsServer("it sets a rowid")
+    for upsert in write.walk(tree.Upsert):
+        check_upsert(upsert, table)
+    # Links are followed before the write, and these clauses run after a part of it.
+    has_late_query = any(map(has_subquery, (*write.walk(tree.Returning), *write.walk(tree.Upsert))))
+    if has_late_query and any(scan.links for scan in scans.all):
+        raise NeedsServer("it joins rows that it may have changed")
     if depends_on_order(table, assigned, scans):
         raise NeedsServer("its effect may depend on the order of rows")
 

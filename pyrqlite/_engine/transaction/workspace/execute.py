@@ -19,6 +19,7 @@ from pyrqlite._engine.transaction.workspace.workspace import Run, Workspace
 from pyrqlite._plan.access import DEFINITION, Access, FindAccess
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.workspace.covers import NeedsServer
+from pyrqlite._plan.workspace.old_servers import check_for_old_server
 from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, plan_on_new_tables
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Result, item
@@ -119,6 +120,8 @@ def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace
     workspace, history = transaction.workspace(prepared.schema), transaction.history
     schema = (history.changes_schema and prepared.schema) or workspace.schema
     plan = prepared.completed.of(prepared.frozen, schema)
+    if workspace.has_old_server:
+        check_for_old_server(prepared.frozen.tree, schema, plan.used_names, prepared.rows)
     if not isinstance(plan.workspace, str):
         return workspace, plan.workspace
     if history.changes_schema and not history.has_pragma:  # ANALYZE would change the server's plans

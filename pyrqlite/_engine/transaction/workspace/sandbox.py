@@ -139,6 +139,9 @@ class Sandbox:
             if name not in alike.FUNCTIONS:  # it may be in a CHECK or a DEFAULT
                 refuse = partial(Sandbox._refuse, own, f"its table uses {name}()")
                 define(name, refuse, max(count, -1), deterministic=True)
+        plain = apsw.Connection(":memory:")
+        for name in alike.GUARDED_FUNCTIONS:
+            define(name, partial(Sandbox._on_guarded_call, own, plain, name), deterministic=True)
         define(hooks.NEED, partial(Sandbox._on_hook, own))
         define(hooks.REFUSE, partial(Sandbox._refuse, own))
         define(hooks.AUTOMATIC_KEY, partial(Sandbox._on_automatic_key, own))
@@ -255,6 +258,10 @@ class Sandbox:
         self._attempt = attempt
         try:
             for values in rows:
+                if (
+                    attempt.count and plan.has_links
+                ):  # an earlier run may have changed where they lead
+                    self._look(attempt, plan.scans, values, attempt.read)
                 try:
                     attempt.rows += cursor.execute(plan.text, tuple(values))
                 except apsw.ConstraintError as error:
@@ -298,6 +305,15 @@ class Sandbox:
         if (attempt := self._attempt) is not None:
             scans, is_check = self._definitions.hooks.all[number]
             self._look(attempt, scans, values, attempt.checked if is_check else attempt.read)
+
+    def _on_guarded_call(self, plain: apsw.Connection, function: str, *arguments: Any) -> Any:
+        """Look at the values of a built-in function. It is hidden here, so another connection runs it."""
+        result = plain.execute(
+            f"SELECT {function}({','.join('?' * len(arguments))})", arguments
+        ).get
+        if not alike.is_call_alike(function, arguments, result):
+            self._refuse(f"the server may have another result of {function}() for its values")
+        return result
 
     def _refuse(self, reason: Any, *_: Any) -> None:
         if self._attempt is None:

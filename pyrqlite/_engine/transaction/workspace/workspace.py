@@ -157,6 +157,11 @@ class Workspace:
                 raise NeedsServer("the schema has changed")
             self._equal_schema = schema
 
+    @property
+    def has_old_server(self) -> bool:
+        """Whether a node may have an SQLite before 3.53."""
+        return not self._session.database.capabilities.has_exact_json_reals
+
     # DDL
 
     def define(self, statement: Statement) -> Flow[None]:
@@ -279,9 +284,7 @@ class Workspace:
             except _Missing as missing:
                 covers = missing.covers
             rounds += bool(covers)
-            if rounds > _MOST_ROUNDS:
-                raise NeedsServer("its rows lead to ever more rows")
-            yield from self._wait_for(covers)
+            yield from self._wait_for(covers, rounds)
 
     def _attempt(self, run: Run) -> Attempt:
         """Run a statement with the covers that are at hand. If it returns, the caller has to set `_applied`."""
@@ -318,6 +321,7 @@ class Workspace:
 
     def _catch_up(self) -> Flow[None]:
         """Bring the sandbox to the end of the journal. Raises SerializationError if a result is another now."""
+        rounds: defaultdict[int, int] = defaultdict(int)  # by places in the journal
         while True:
             if self._is_closed:
                 raise OperationalError(
@@ -336,7 +340,8 @@ class Workspace:
                     self._apply(self._sandbox, entry)
                     self._applied = place + 1
                 except _Missing as missing:
-                    yield from self._wait_for(missing.covers)
+                    rounds[place] += bool(missing.covers)
+                    yield from self._wait_for(missing.covers, rounds[place])
             except NeedsServer:
                 assert isinstance(entry, Run)
                 if entry.told is not None:  # it could run before others changed its rows
@@ -506,7 +511,9 @@ class Workspace:
             elif cover not in self._fetched:  # another task may have been faster
                 self._store(cover, Fetched(rows, time))
 
-    def _wait_for(self, covers: Sequence[Cover]) -> Flow[None]:
+    def _wait_for(self, covers: Sequence[Cover], rounds: int = 0) -> Flow[None]:
+        if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
+            raise NeedsServer("its rows lead to ever more rows")
         self._work = 0
         if not covers:
             yield Sleep(0)

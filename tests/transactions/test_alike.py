@@ -1,0 +1,115 @@
+"""A transaction is told what the server's SQLite does, also where the client's does something else."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from pyrqlite import Connection, DatabaseError, RowcountWarning
+from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.workspace.workspace import Workspace
+
+ROW = "INSERT INTO part VALUES (1, 'a', 1, 0.1 + 0.2, x'61')"
+RESET = f"""
+    DROP TABLE IF EXISTS part;
+    CREATE TABLE part (id INTEGER PRIMARY KEY, name TEXT COLLATE NOCASE UNIQUE, n INT, price REAL, x);
+    {ROW}
+"""
+BY_ID = "INSERT INTO part VALUES (1, 'b', '2', 2, 0) ON CONFLICT (id) DO UPDATE SET"
+BY_NAME = "INSERT INTO part VALUES (2, 'A', '2', 2, 0) ON CONFLICT (name) DO UPDATE SET"
+VALUES = [
+    *("x LIKE 'a'", "x GLOB 'a'", "substr(x'', 1)", "printf('')", "printf('%j', name)"),
+    *("date('2024-01-05', 'end of month')", "date('2024-01-31', 'weekday ' || -1)"),
+    *("unixepoch('12:00:59.9999')", "concat_ws(',', '', name)", "iif(n, 2)", "'[1,2]' ->> -1"),
+    *("price || ''", "length(price)", "json_array(price)", "CAST(n / 3.0 AS TEXT)", "quote(?)"),
+    *("4.6335897029498185e-229", "sqrt(4)", "(SELECT name || '' FROM (SELECT ? AS name))"),
+]
+DIFFERENT = [
+    *(f"UPDATE part SET x = {value} WHERE id = 1" for value in VALUES),
+    "UPDATE part SET name = price WHERE id = 1",
+    "INSERT INTO part (id, name) VALUES (2, ?)",
+    f"{BY_ID} x = excluded.n",
+    f"{BY_ID} n = max(5, excluded.n)",
+    f"{BY_NAME} x = excluded.n = '2'",
+    f"{BY_NAME} x = 1 WHERE excluded.name = 'a'",
+    f"{BY_NAME} x = nullif((excluded.name), 'a')",
+]
+ORDINARY = [
+    f"{BY_ID} n = n + excluded.n, name = coalesce(excluded.name, name), price = excluded.price",
+    f"{BY_ID} n = excluded.n WHERE excluded.n > part.n",
+    f"{BY_NAME} n = max(n, excluded.n) WHERE excluded.n > 0 AND excluded.name = name",
+    "INSERT INTO part (id, name, price) VALUES (2, 'b', ?)",
+    "UPDATE part SET price = round(price * ?, 2), x = name || id WHERE name LIKE 'A%'",
+    "UPDATE part SET x = (SELECT sum(price) FROM part) WHERE id = 1",
+    "UPDATE part SET name = date('2024-01-31', '+1 day'), x = printf('%03d', id) WHERE id = 1",
+]
+
+
+def result(connection: Connection, sql: str) -> str:
+    try:
+        rows = connection.execute(f"{sql} RETURNING *", [1 / 3] * sql.count("?")).fetchall()
+    except DatabaseError as error:
+        return str(error)
+    return repr([*map(tuple, rows)])
+
+
+@pytest.fixture(autouse=True)
+def part(other: Connection) -> None:
+    other.executescript(RESET)
+
+
+def test_what_differs_comes_from_the_server(one: Connection, other: Connection) -> None:
+    wrong = []
+    for sql in DIFFERENT + ORDINARY:
+        told = result(one, sql)
+        one.rollback()
+        if told != result(other, sql):
+            wrong.append(sql)
+        other.executescript(f"DELETE FROM part; {ROW}")
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_dry_runs_only_where_needed(one: Connection, is_old: bool) -> None:
+    def is_dry(sql: str) -> bool:
+        with mock.patch.object(Transaction, "run_after_writes", side_effect=DatabaseError("dry")):
+            told = result(one, sql)
+        one.rollback()
+        return told == "dry"
+
+    one.execute("SELECT * FROM part")
+    assert one._session
+    capabilities = one._session.database.capabilities
+    with mock.patch.object(capabilities, "has_exact_json_reals", not is_old):
+        assert [sql for sql in ORDINARY if is_dry(sql)] == []
+        assert all(map(is_dry, DIFFERENT)) == is_old
+        assert is_dry("UPDATE part SET x = datetime('2024-01-05', lower('LOCALTIME'))")
+
+
+def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
+    one = connect(isolation_level="READ COMMITTED")
+    one.execute("INSERT INTO part (id, n) VALUES (2, 10)")
+
+    def sum_after_increment() -> Any:
+        other.execute("UPDATE part SET n = n + 1 WHERE id = 1")
+        return one.execute("SELECT sum(n) FROM part").fetchone()[0]
+
+    assert [sum_after_increment(), sum_after_increment()] == [12, 13]
+    with mock.patch.object(Workspace, "_is_outdated", return_value=False):
+        assert sum_after_increment() == 13  # so the rows were those of the workspace
+
+
+def test_commit_reports_another_count(one: Connection, other: Connection) -> None:
+    with (
+        mock.patch.object(Workspace, "_show"),
+        mock.patch("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf),
+    ):
+        assert one.execute("UPDATE part SET n = 7").rowcount == 1
+        other.execute("INSERT INTO part (id) VALUES (2)")
+        with pytest.warns(RowcountWarning, match="2 rows.* was 1.*UPDATE part"):
+            one.commit()
+    assert not one.in_transaction
+    assert other.execute("SELECT n FROM part").fetchall() == [(7,), (7,)]
