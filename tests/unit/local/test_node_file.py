@@ -298,7 +298,7 @@ def test_each_name_has_its_own_time(file: NodeFile, node: sqlite3.Connection) ->
     assert found is not None
     assert found.rows == [("a",), ("b",)]
     assert [result.values for result in found.results] == [[[10]], [(1,), (2,)]]
-    assert found.times == {"": 10, "*": 3, "u!": 0, "u.t:1": 0, "u:1": 0, "u:2": 7}
+    assert found.times == {"": 10, "*": 3, "u!": 0, "u.t!": 0, "u.t:1": 0, "u:1": 0, "u:2": 7}
 
 
 def test_a_real_may_be_compared_as_a_text(file: NodeFile) -> None:

@@ -1,0 +1,51 @@
+"""Transactions that use other rows do not disturb each other, whatever their keys are."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, SerializationError
+from pyrqlite._engine.transaction.history import History
+from pyrqlite.types import Value
+from tests.transactions.clients import Connect, counting, query
+
+TABLES = """
+CREATE TABLE till (shop INT, id UUID, next_sale INT, PRIMARY KEY (shop, id));
+CREATE TABLE sale (
+    shop INT, till UUID, id INT, total INT, PRIMARY KEY (shop, till, id), FOREIGN KEY (shop, till) REFERENCES till
+);
+"""
+TOTAL = "SELECT sum(total) FROM sale WHERE shop = 1 AND till = ?"
+
+
+def order(connection: Connection, till: Value) -> None:
+    [(sale,)] = query(connection, "SELECT next_sale FROM till WHERE shop = 1 AND id = ?", till)
+    connection.execute("UPDATE till SET next_sale = ? WHERE shop = 1 AND id = ?", (sale + 1, till))
+    connection.execute("INSERT INTO sale VALUES (1, ?, ?, 5)", (till, sale))
+    assert query(connection, TOTAL, till) == [(5 * sale,)]
+
+
+@pytest.mark.parametrize("tills", [(1, 2), ("12e4-a", "12e4-b"), (b"\xff\0", b"\xff\1")], ids=repr)
+def test_orders(
+    one: Connection,
+    other: Connection,
+    connect: Connect,
+    tills: tuple[Value, Value],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(History, "age", 0.0)  # commits rely on versions alone
+    other.executescript(TABLES)
+    other.executemany("INSERT INTO till VALUES (1, ?, 1)", zip(tills))
+    two = connect()
+    order(one, tills[0])
+    order(two, tills[1])
+    two.commit()
+    sent = counting(one)
+    one.commit()
+    assert sent.paths.count("/db/execute") == 1
+
+    query(one, TOTAL, tills[0])
+    order(one, tills[1])
+    other.execute("UPDATE sale SET total = 6 WHERE shop = 1 AND till = ? AND id = 1", tills[:1])
+    with pytest.raises(SerializationError):
+        one.commit()
