@@ -28,7 +28,7 @@ from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
 from pyrqlite._plan.packed_read import unpack_columns
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
-from pyrqlite._plan.workspace.covers import Cover, NeedsServer
+from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.statement import Query
@@ -78,6 +78,7 @@ class _Read:
         plan = prepared.completed
         self._seed = plan.seed if self._is_serializable and isinstance(plan, ReadPlan) else None
         self._cover: Cover | None = None
+        self._fetched: Sequence[Row] = ()
         if self._seed is not None and self._seed.row is None:
             self._cover = self._seed.scan.only_cover(prepared.given[0])
 
@@ -137,7 +138,8 @@ class _Read:
         rows: Sequence[Sequence[Any]] = outcome.rows
         if self._cover is not None and snapshot.answered:
             with suppress(NeedsServer):
-                rows = fetched_rows(self._cover, snapshot.results[1 + len(self._key_items)])
+                result = snapshot.results[1 + len(self._key_items)]
+                rows = self._fetched or fetched_rows(self._cover, result)
                 seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
         self._history.add_seed(seed, self._prepared.given[0], rows, time)
 
@@ -181,30 +183,33 @@ class _Read:
         self, session: Session, query: Query, options: CallOptions, snapshot: Snapshot
     ) -> Flow[Outcome]:
         """Do the same as `read`. If the snapshot fetches the whole row, the server need not run the query too."""
-        seed, cover, plan = self._seed, self._cover, self._prepared.completed
-        columns = plan.columns if isinstance(plan, ReadPlan) else None
-        is_at_leader = options.read_kind.led and not (session.database.local or options.at_least)
-        if (
-            seed
-            and seed.shown
-            and cover
-            and columns
-            and is_at_leader
-            and session.database.clock.latest
-        ):
-            width = session.database.width(hash(query.statement.text))
-            if not width.needs_own_query:
-                yield from snapshot.send(partial(send_read, session, options), ())
-                clock, place = snapshot.results[0], 1 + len(self._key_items)
-                try:
-                    if clock.error is None and clock.values[0][1] == columns.schema_version:
-                        found = fetched_rows(cover, snapshot.results[place])
-                        snapshot.answered = [(snapshot.items[place], snapshot.results[place])]
-                        rows = [tuple([row[each] for each in seed.shown]) for row in found]
-                        return Outcome(columns.described, rows, len(rows))
-                except NeedsServer:
-                    width.needs_own_query = True
+        database = session.database
+        is_at_leader = options.read_kind.led and not (database.local or options.at_least)
+        # Only with a version table does the clock tell the version of the schema.
+        if self._cover and is_at_leader and database.clock.latest:
+            width = database.width(hash(query.statement.text))
+            try:
+                if not width.needs_own_query and (
+                    found := (yield from self._from_fetch(options, snapshot))
+                ):
+                    return found
+            except NeedsServer:
+                width.needs_own_query = True
         return (yield from read(session, query, options, snapshot))
+
+    def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
+        """Return the result as a part of the fetched row; None if it may be more. Raises NeedsServer."""
+        seed, cover, plan = self._seed, self._cover, self._prepared.completed
+        if not (seed and seed.shown and cover and isinstance(plan, ReadPlan) and plan.columns):
+            return None
+        yield from snapshot.send(partial(send_read, self._session, options), ())
+        clock, place = snapshot.results[0], 1 + len(self._key_items)
+        if clock.error is not None or clock.values[0][1] != plan.columns.schema_version:
+            return None
+        self._fetched = fetched_rows(cover, snapshot.results[place])
+        snapshot.answered = [(snapshot.items[place], snapshot.results[place])]
+        rows = [tuple([row[each] for each in seed.shown]) for row in self._fetched]
+        return Outcome(plan.columns.described, rows, len(rows))
 
     def _record(
         self,

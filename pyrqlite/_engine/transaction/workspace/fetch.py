@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 
 from pyrqlite._engine.session import CallOptions, Session, send_statements
 from pyrqlite._plan.packed_read import unpack_rows
@@ -30,6 +31,7 @@ def scale_for(cost: int) -> int:
     return scale
 
 
+@lru_cache(64)
 def limits_for(covers: int, scale: int = 1) -> Limits:
     """Return the limits for each of so many covers in one request."""
     shares = (total // covers for total in _OF_ONE_REQUEST)
