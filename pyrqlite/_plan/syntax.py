@@ -43,6 +43,14 @@ def ignores_schema(statement: Statement) -> bool:
     return statement.kind is StatementKind.PRAGMA
 
 
+def only_adds(ddl: Statement) -> bool:
+    """Return whether DDL creates something or adds a column. Then it names all tables that it matters to."""
+    node = ddl.tree
+    return isinstance(node, tree.Create) or (
+        isinstance(node, tree.AlterTable) and node.action == "ADD COLUMN"
+    )
+
+
 def resolution(statement: Statement) -> str:
     """Return the word after INSERT OR, or UPDATE OR; empty if there is none."""
     match statement.tree:

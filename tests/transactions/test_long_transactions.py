@@ -8,11 +8,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
 from pyrqlite._engine.transaction.workspace.fetch import unpack_covers
+from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
 from pyrqlite._plan.workspace.covers import Cover
 from pyrqlite._protocol.messages import Result
 from tests.rqlited import NodeOptions, running_node
@@ -166,6 +168,17 @@ def test_dry_run_after_local_keys(one: Connection, count: int) -> None:
     one.executemany("INSERT OR IGNORE INTO made(a) VALUES (?)", [(n // 2,) for n in range(count)])
     key = one.execute("INSERT INTO made(a) VALUES (-1)").lastrowid
     assert query(one, "SELECT seq FROM sqlite_sequence WHERE name = 'made'") == [(key,)]
+
+
+def test_schema_is_read_only_after_related_ddl(one: Connection, oracle: sqlite3.Connection) -> None:
+    note = "INSERT INTO version VALUES (1)"
+    with mock.patch.object(
+        Sandbox, "describe", autospec=True, side_effect=Sandbox.describe
+    ) as describe:
+        compare(one, oracle, ["CREATE TABLE version (n)", note, "CREATE TABLE made (a)", note])
+    assert describe.call_count == 1
+    trigger = "CREATE TRIGGER clear AFTER INSERT ON version BEGIN DELETE FROM counted; END"
+    compare(one, oracle, [trigger, "CREATE TABLE later (a)", note, "SELECT * FROM counted"])
 
 
 def test_filling_a_new_column(one: Connection, oracle: sqlite3.Connection) -> None:

@@ -151,7 +151,7 @@ def _schema(
 ) -> Flow[Schema | None]:
     """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
     if transaction.history.changes_schema and not ignores_schema(statement):
-        own = yield from transaction.own_schema()
+        own = yield from transaction.schema_for(statement)
         transaction.history.note_names(plan(statement, own))
         return own
     if statement.kind is StatementKind.DEFINITION and not transaction.history.has_used_data:

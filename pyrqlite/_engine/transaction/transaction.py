@@ -25,10 +25,14 @@ from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
+from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import Region
+from pyrqlite._plan.syntax import only_adds
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow, Interrupted
 from pyrqlite.errors import Error, NotSupportedError, OperationalError, SerializationError
 from pyrqlite.events import note_commit
@@ -70,6 +74,9 @@ class Transaction:
         self.lock = Lock(session)
         # The schema after its own DDL, if that is known.
         self.schema: Schema | None = None
+        # An earlier one, if DDL has only added to it since, and the names in that DDL.
+        self._earlier_schema: Schema | None = None
+        self._added_names: set[str] = set()
         self.dry_runs = DryRunCost()
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
         self._ends_with_release = False
@@ -252,7 +259,7 @@ class Transaction:
     def rollback_to(self, name: str) -> None:
         """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
         self.history.rollback_to(name)
-        self.schema = None
+        self.schema = self._earlier_schema = None
         for write in self.history.writes:
             if write.changes_schema:
                 self.schema = write.schema_after
@@ -320,7 +327,12 @@ class Transaction:
         """Append a write."""
         self.check_usable()
         self.history.add_write(write)
-        if write.changes_schema:
+        if write.definition is not None:
+            if self.schema is not None:
+                self._earlier_schema, self._added_names = self.schema, set()
+            self._added_names |= names_in(write.definition.tree)
+            if not only_adds(write.definition):
+                self._earlier_schema = None
             self.schema = write.schema_after
 
     def workspace(self, schema: Schema | None) -> Workspace:
@@ -363,6 +375,21 @@ class Transaction:
         except SerializationError as error:
             yield from self.abort(error)
             raise
+
+    def schema_for(self, statement: Statement) -> Flow[Schema]:
+        """Return `own_schema`, or an earlier one by which a write means the same.
+
+        Migrations note their version after each step. To read a large schema each time would be slow.
+        """
+        earlier = self._earlier_schema
+        if self.schema is None and earlier is not None and statement.kind is StatementKind.WRITE:
+            write = WritePlan.of(statement, earlier)
+            access = write.access.wide
+            if access.has_known_tables and self._added_names.isdisjoint(
+                write.used_names | access.tables
+            ):
+                return earlier
+        return (yield from self.own_schema())
 
     def own_schema(self) -> Flow[Schema]:
         """Return the schema after the DDL of the transaction."""
