@@ -23,6 +23,7 @@ import pyrqlite
 from django_rqlite.base import DatabaseWrapper
 from django_rqlite.client import DatabaseClient
 from django_rqlite.settings import connection_parameters
+from pyrqlite import UncommittedWarning
 from pyrqlite.options import Options, resolve
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer, Order
@@ -191,7 +192,8 @@ class TestConnections:
     def test_closing_drops_what_was_not_committed(self) -> None:
         connection.set_autocommit(False)
         Customer.objects.create(name="ann")
-        connection.close()
+        with pytest.warns(UncommittedWarning):
+            connection.close()
         assert not Customer.objects.exists()
 
     def test_table_of_exactly_once_is_hidden(self, url: str) -> None:

@@ -72,6 +72,21 @@ def test_a_commit_holds_only_for_its_schema(
         one.commit()
 
 
+@pytest.mark.parametrize(
+    "look", ["PRAGMA table_info(plain)", "SELECT 1 FROM sqlite_master WHERE name = 'plain'"]
+)
+def test_a_dropped_table_is_missed_and_made_again(
+    look: str, one: Connection, shell: PlainClient
+) -> None:
+    query(one, "SELECT * FROM plain")
+    one.commit()
+    run(shell, "DROP TABLE plain")
+    assert query(one, look) == []
+    one.execute("CREATE TABLE plain (z)")
+    one.commit()
+    assert query(one, "SELECT z FROM plain") == []
+
+
 def test_a_dropped_default_is_not_the_programs_mistake(one: Connection, shell: PlainClient) -> None:
     run(shell, "CREATE TABLE new (x CHECK (x), y DEFAULT CURRENT_DATE)")
     insert = "INSERT INTO new (x) VALUES (1)"

@@ -140,7 +140,7 @@ class TestOwnDefinitions:
         for number in range(5):
             one.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
             assert len(query(one, f"PRAGMA table_info(made{number})")) == 1
-        assert len(carried.requests) == 5
+        assert len(carried.requests) == 1 + 5  # the first loads the schema
         one.execute("CREATE TABLE copied AS SELECT * FROM made0")  # looks at what there is
         one.execute("INSERT INTO made4 VALUES (7)")
         assert query(one, "SELECT * FROM made4") == [(7,)]

@@ -154,7 +154,7 @@ def _schema(
         own = yield from transaction.schema_for(statement)
         transaction.history.note_names(plan(statement, own))
         return own
-    if statement.kind is StatementKind.DEFINITION and not transaction.history.has_used_data:
+    if statement.kind is StatementKind.DEFINITION and not transaction.history.writes:
         # The commit compares it with what the names meant before, so it must not be an old one.
         session.database.expire_schema()
     schema = yield from current_schema(session)

@@ -27,6 +27,7 @@ from pyrqlite._plan.workspace.covers import Row
 from pyrqlite._plan.workspace.plan import Seed
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.pragma import shows_schema
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite.errors import (
@@ -434,7 +435,11 @@ class History:
     def note_names(self, plan: Plan) -> None:
         """Note the definitions that a statement rests on."""
         self.used_names |= plan.used_names
-        if self.schema is not None and plan.statement.kind is not StatementKind.READ:
+        kind = plan.statement.kind
+        is_read = kind is StatementKind.READ or (
+            kind is StatementKind.PRAGMA and shows_schema(plan.statement)
+        )
+        if self.schema is not None and not is_read:
             self._schemas.setdefault(self.schema, set()).update(plan.used_names)
 
     def means_same_in(self, schema: Schema, time: int) -> bool:
