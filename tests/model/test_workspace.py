@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import chain, count
 from typing import Any, cast
 from unittest import mock
 
 import pytest
 
+from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
 from pyrqlite._plan.workspace.plan import Shows, plan_workspace
 from tests.model.program import Call, Mode, Program, Step
 from tests.model.search import Checker
@@ -186,6 +189,81 @@ ATTACKS = {
         "UPDATE u SET next = 'c' WHERE id = 'a' "
         "RETURNING (SELECT t.n FROM u AS x JOIN t ON t.a = x.next WHERE x.id = 'a') AS n",
     ),
+    "REPLACE between two runs": program(
+        "",
+        ("UPDATE OR REPLACE t SET a = ? WHERE id = ?", [("x", 1), ("y", 2)]),
+        "!UPDATE t SET a = 'x' WHERE id = 2",
+    ),
+    "trigger deletes before the update": program(
+        trigger("BEFORE UPDATE ON t WHEN (SELECT n FROM done)", DELETE), RAISE, f"!{FINISH}"
+    ),
+    "old seed": program(
+        "",
+        "SELECT n FROM t WHERE a = 'c' AND n = 9",
+        f"!{RAISE}",
+        f"!{FINISH}",
+        "SELECT * FROM done",
+        "UPDATE t SET n = n + 1 WHERE a = 'c' RETURNING n",
+    ),
+    "seed of an old table": program(
+        "CREATE TABLE u (id INTEGER PRIMARY KEY, a, b); INSERT INTO u VALUES (1, 2, 3)",
+        "SELECT id FROM u WHERE id = 1",
+        "!ALTER TABLE u DROP COLUMN a",
+        "!ALTER TABLE u ADD COLUMN a",
+        "UPDATE u SET a = 0 WHERE id = 1 RETURNING b",
+    ),
+    "another takes the key": program(
+        "", "INSERT INTO t VALUES (4, 'x', 1)", "!INSERT INTO t VALUES (4, 'y', 0)", SUM
+    ),
+    "odd values": program(
+        "CREATE TABLE u (id PRIMARY KEY, d DATE, b BOOLEAN); INSERT INTO u VALUES "
+        "(9e999, '2024-01-01', 2), ('a' || char(0, 98), x'', 0.1 + 0.2), (x'00', -9e999, '[1]')",
+        "UPDATE u SET b = b RETURNING *",
+        ("DELETE FROM u WHERE id = ?", [("x'00'",), ("a\0b",), (math.inf,), (True,)]),
+        "UPDATE u SET d = CAST(x'ff' AS TEXT) RETURNING hex(d), d LIKE 'a'",
+        "rollback",
+    ),
+    "key that is not UTF-8": program(
+        "",
+        "UPDATE t SET n = CAST(x'ff' AS TEXT) WHERE id = 1",
+        "SELECT y.id FROM t x JOIN t y ON y.id = x.n WHERE x.id = 1",
+        "rollback",
+    ),
+    "long write": program(
+        "",
+        RAISE,
+        "SAVEPOINT s",
+        "UPDATE done SET n = (WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s LIMIT 400000) "
+        "SELECT count(*) FROM s)",
+        "ROLLBACK TO s",
+        GET,
+    ),
+    "undone at READ COMMITTED": program(
+        "",
+        "SAVEPOINT s",
+        f"{RAISE} RETURNING n",
+        "ROLLBACK TO s",
+        f"{RAISE} RETURNING n",
+        f"!{RAISE}",
+        mode="read committed",
+    ),
+    "row leaves a partial index": program(
+        KEYED + "CREATE UNIQUE INDEX i ON u (next) WHERE n = 0",
+        "INSERT INTO u VALUES ('x', 'b', 0) ON CONFLICT DO UPDATE SET n = 0",
+        "UPDATE u SET n = 3 WHERE id = 'x'",
+        "!UPDATE u SET n = 1 WHERE id = 'a'",
+    ),
+    "unique value is gone": program(
+        "", "UPDATE t SET n = 0 WHERE a = 'c'", "!UPDATE t SET a = 'x' WHERE id = 1"
+    ),
+    "unique value goes to another row": program(
+        "",
+        "UPDATE t SET id = 7 WHERE a = 'c'",
+        "UPDATE t SET n = 0 WHERE id = 2",
+        "!UPDATE t SET a = 'x' WHERE id = 1",
+        "!UPDATE t SET a = 'c' WHERE id = 2",
+    ),
+    "next transaction": program("", RAISE, "rollback", "begin", f"{RAISE} RETURNING n"),
     "IN a table": program(
         CHILD, "INSERT INTO done VALUES (2, 1 IN u) RETURNING n", "!DELETE FROM u"
     ),
@@ -200,16 +278,23 @@ def plan_that_shows_nothing(*arguments: Any) -> object:
     return replace(plan_workspace(*arguments), shows=Shows.NOTHING)
 
 
+def reset_only_once(sandbox: Sandbox) -> None:
+    if not sandbox._sqlite.in_transaction:
+        sandbox._sqlite.execute("BEGIN")
+
+
 # For an attack: what defends against it, and what takes its place.
 SABOTAGES = {
+    "unique index on some rows": (f"{SANDBOX}.Sandbox.whole_tables", frozenset({"t"})),
+    "next transaction": (f"{SANDBOX}.Sandbox.reset", reset_only_once),
     "claim a job": ("_plan.workspace.writes.depends_on_order", returns(False)),
     "shown row changes": (f"{WORKSPACE}.Workspace._show", returns(None)),
     "updated row is deleted": ("_plan.plan.plan_workspace", plan_that_shows_nothing),
     "rows go through a trigger": (f"{WORKSPACE}.Workspace._with_sources", lambda _, own: [*own]),
     "returned row changes": (f"{WORKSPACE}._digest", returns(None)),
-    "INSTEAD OF": (f"{WORKSPACE}.Workspace.mark_stale", returns(None)),
+    "INSTEAD OF": (f"{SANDBOX}.Sandbox.mark_stale", returns(None)),
     "read without a row": ("_plan.workspace.plan._is_only_by_key", returns(True)),
-    "large table": (f"{WORKSPACE}.fetched_rows", returns([])),
+    "large table": ("_engine.transaction.workspace.fetch._texts", returns([])),
     "unique value": (f"{HOOKS}.duplicates", returns([])),
     "parent": (f"{HOOKS}.parents", returns([])),
     "children": (f"{HOOKS}.children", returns([])),
@@ -233,3 +318,18 @@ def test_model_notices(checker: Checker, name: str) -> None:
         difference = checker.difference(ATTACKS[name])
     assert difference
     assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
+
+
+def test_clock_in_a_key_ends(checker: Checker) -> None:
+    """It stands still for the first run. In the validation it moves, so each run asks for another row."""
+    setup = KEYED + trigger("AFTER UPDATE ON t", "INSERT INTO u (id) VALUES (date(new.id))")
+    clock = chain([0, 0], count(1))
+
+    def now(*_: object) -> int:
+        time = next(clock)
+        assert time < 50
+        return time
+
+    with mock.patch(f"pyrqlite.{SANDBOX}.Sandbox._on_guarded_call", now):
+        assert checker.difference(program(setup, RAISE, f"!{RAISE}", SUM)) is None
+    assert 5 < next(clock) < 50

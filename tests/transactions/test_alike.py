@@ -113,3 +113,10 @@ def test_commit_reports_another_count(one: Connection, other: Connection) -> Non
             one.commit()
     assert not one.in_transaction
     assert other.execute("SELECT n FROM part").fetchall() == [(7,), (7,)]
+
+
+def test_reals_in_new_tables(one: Connection, other: Connection) -> None:
+    one.execute("CREATE TABLE third AS SELECT 1 / 3.0 AS x")
+    one.execute("CREATE TABLE label AS SELECT x || '' AS x FROM third")
+    told = one.execute("SELECT x FROM label").fetchall()
+    assert told == other.execute("SELECT (1 / 3.0) || ''").fetchall()

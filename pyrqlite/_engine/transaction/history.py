@@ -421,6 +421,7 @@ class History:
             ) or (schema.enforces_foreign_keys and old.size_of_tables != schema.size_of_tables)
             if self.has_mixed_schemas:
                 self._widen_reads(schema)
+                self.seeds = Seeds()  # their values would go into other columns
         self.schema = schema
         self.note_names(plan)
         self._schema_time = time if self._schema_time is None else min(time, self._schema_time)

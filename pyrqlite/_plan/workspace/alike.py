@@ -37,6 +37,9 @@ def is_alike_definition(node: tree.Node) -> bool:
             return (
                 functions <= {"coalesce", "count", "ifnull", "max", "min", "nullif"}
                 and not (node.has(tree.Like) or node.has(tree.Parameter))
+                # Older servers write a REAL as another text.
+                and not node.has(tree.Cast)
+                and all(each.operator != "||" for each in node.walk(tree.Binary))
                 and not any(name.startswith(("sqlite_", "pragma_", "dbstat")) for name in names)
             )
     return not isinstance(node, tree.Unknown)

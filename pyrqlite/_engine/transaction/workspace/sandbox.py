@@ -385,7 +385,7 @@ class Sandbox:
                     )
                     missing = [] if self._holds(attempt, cover) else [cover]
                 attempt.missing.update(dict.fromkeys(missing))
-        except (NeedsServer, apsw.Error) as reason:
+        except (NeedsServer, apsw.Error, UnicodeDecodeError) as reason:
             attempt.refusal = attempt.refusal or str(reason)
 
     def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
