@@ -39,6 +39,7 @@ class Snapshot:
 
     items: Sequence[Item] = ()
     access: Access | None = None
+    fetches: Sequence[Item] = ()  # those of `items` that bring a whole row for the workspace
     results: Sequence[Result] = ()
     times: Mapping[str, int] | None = None
     answered: Sequence[tuple[Item, Result]] = ()

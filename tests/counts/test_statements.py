@@ -62,6 +62,22 @@ def test_a_blob_is_sent_once(connection: Connection, counted: int) -> None:
     assert [*connection.execute("SELECT sum(n), sum(length(body)) FROM file")] == [(10, len(blob))]
 
 
+def test_a_blob_that_replaces_another_is_sent_once(connection: Connection) -> None:
+    blob = random.Random(0).randbytes(2_000_000)
+    with connection:
+        connection.execute("CREATE TABLE file (id INTEGER PRIMARY KEY, n INT, body BLOB)")
+        connection.execute("INSERT INTO file VALUES (1, 0, ?)", (blob[::-1],))
+
+    def store() -> None:
+        with connection:
+            connection.execute("UPDATE file SET body = ? WHERE id = 1", (blob,))
+            for _ in range(10):
+                connection.execute("UPDATE file SET n = n + 1 WHERE id = 1")
+
+    assert sum(each.sent_bytes for each in measure(store).requests) < 2.1 * len(blob)
+    assert [*connection.execute("SELECT n, body FROM file")] == [(10, blob)]
+
+
 @pytest.mark.parametrize("options", ["", "WITHOUT ROWID"])
 def test_a_loop_over_composite_keys(connection: Connection, options: str) -> None:
     with connection:

@@ -62,7 +62,7 @@ class FileRows:
     """The rows of a query and its columns.
 
     For a transaction also the `times` of all names that they depend on, and the `results` that a node would return
-    for the clock and the query `Access.keys`.
+    for the clock, the query `Access.keys` and the fetches.
     """
 
     columns: Columns
@@ -105,13 +105,18 @@ class NodeFile:
         )
 
     def read(
-        self, query: Query, columns: Columns, known: Known, access: Access | None = None
+        self,
+        query: Query,
+        columns: Columns,
+        known: Known,
+        access: Access | None = None,
+        fetches: Sequence[Item] = (),
     ) -> FileRows | None:
         """Return the rows of a query with these `columns_of`; None if the file is older than what is known.
 
-        For a transaction, `access` is that of the query.
+        For a transaction, `access` is that of the query, and `fetches` are run in the same snapshot.
         """
-        found = self._run(self._read, query, columns, known, access)
+        found = self._run(self._read, query, columns, known, access, fetches)
         self.answers += found is not None
         return found
 
@@ -122,6 +127,7 @@ class NodeFile:
         columns: Columns,
         known: Known,
         access: Access | None,
+        fetches: Sequence[Item],
     ) -> FileRows | None:
         if self._seen.time < known.time or self._seen.database != known.database:
             self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).get)
@@ -131,10 +137,15 @@ class NodeFile:
             return None  # another thread has opened the file again, perhaps with a new schema
         if access is None:
             return FileRows(columns, self._rows(connection, query))
-        return self._read_in(connection, query, columns, access)
+        return self._read_in(connection, query, columns, access, fetches)
 
     def _read_in(
-        self, connection: apsw.Connection, query: Query, columns: Columns, access: Access
+        self,
+        connection: apsw.Connection,
+        query: Query,
+        columns: Columns,
+        access: Access,
+        fetches: Sequence[Item],
     ) -> FileRows:
         """Return the rows and what they depend on, from one snapshot.
 
@@ -142,13 +153,15 @@ class NodeFile:
         """
         connection.execute("BEGIN")
         rows = self._rows(connection, query)
-        reads, keys = access.read_set, list[list[Any]]()
+        reads, results = access.read_set, []
         if access.keys is not None:
             keys = _execute(connection, access.keys)
             reads = access.with_keys(keys)
+            results.append(_result(keys))
+        results += [_result(_execute(connection, fetch)) for fetch in fetches]
         times = dict(_execute(connection, versions.times_of([*reads, EVERYTHING, ANYTHING])))
         connection.execute("COMMIT")
-        return FileRows(columns, rows, times, [_result([[times[ANYTHING]]]), _result(keys)])
+        return FileRows(columns, rows, times, [_result([[times[ANYTHING]]]), *results])
 
     def version(self) -> tuple[int, int] | None:
         """Return what is different after each commit; None if the file cannot be read now."""

@@ -51,7 +51,10 @@ def read_local(
         return None
     time = session.database.clock.latest
     known = Known(local.database, time if options.at_least is None else max(time, options.at_least))
-    found = file.read(query, columns, known, None if snapshot is None else snapshot.access)
+    if snapshot is None:
+        found = file.read(query, columns, known)
+    else:
+        found = file.read(query, columns, known, snapshot.access, snapshot.fetches)
     if found is None:
         return None
     if snapshot is not None:

@@ -10,6 +10,7 @@ from pyrqlite.errors import PerformanceWarning, warn
 
 # The unit of cost is the time that it takes to fetch one row. These are estimates.
 _COST_OF_REQUEST, _COST_OF_WRITE = 1000, 20
+_BYTES_FOR_ONE_UNIT = 128  # through the Raft log
 # The warning comes after so many dry runs. By then the workspace has tried its largest fetches.
 _MOST_DRY_RUNS = 100
 
@@ -30,6 +31,11 @@ class DryRunCost:
         self._cause = f"{cause}. Before that, {min(earlier)}" if earlier else cause
         for table in access.written:
             self._first_writes.setdefault(table, cause)
+
+    def add_values(self, values: Sequence[object]) -> None:
+        """Count the values of a write in advance. With a large blob, even the first dry run is too costly."""
+        size = sum(len(value) for value in values if isinstance(value, (bytes, str)))
+        self.rows += size // _BYTES_FOR_ONE_UNIT
 
     def add(self, writes: Sequence[Write]) -> None:
         """Count a dry run that is about to repeat these writes."""

@@ -136,7 +136,7 @@ class _Read:
         if (seed := self._seed) is None:
             return
         rows: Sequence[Sequence[Any]] = outcome.rows
-        if self._cover is not None and snapshot.answered:
+        if self._cover is not None:
             with suppress(NeedsServer):
                 result = snapshot.results[1 + len(self._key_items)]
                 rows = self._fetched or fetched_rows(self._cover, result)
@@ -154,10 +154,13 @@ class _Read:
             and ANYTHING not in self._access.read_set
         )
         items = [versions.CLOCK, *self._key_items] if needs_keys else []
+        fetches = []
         if self._seed is not None and self._cover is not None:
             capabilities = self._session.database.capabilities
-            items.append(fetch_item(self._seed.scan.layout, self._cover, IN_PASSING, capabilities))
-        return Snapshot(items, self._access if allows_local else None)
+            fetches.append(
+                fetch_item(self._seed.scan.layout, self._cover, IN_PASSING, capabilities)
+            )
+        return Snapshot([*items, *fetches], self._access if allows_local else None, fetches)
 
     def _without_writes(self, snapshot: Snapshot, options: CallOptions) -> Flow[Outcome | None]:
         """Return the rows of a plain read; None if that could miss a write of the transaction."""

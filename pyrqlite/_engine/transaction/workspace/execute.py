@@ -59,6 +59,8 @@ def write_locally(
     keyed: KeyedRows,
 ) -> Flow[Outcome]:
     """Add a write with its result in the workspace. Raises NeedsServer, and the write's own error."""
+    if prepared.is_single:
+        transaction.dry_runs.add_values(prepared.rows[0])
     workspace, plan = yield from _enter(transaction, prepared)
     if not plan.counts_all and needs_count(session, write, keyed.plan):
         # The count tells how many rows its triggers have found.
