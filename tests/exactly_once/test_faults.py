@@ -159,6 +159,7 @@ class TestExactlyOnce:
         "work", [work for work in WORKS if work.has_dry_run], ids=lambda work: work.name
     )
     @faults(*QUICK)
+    @pytest.mark.usefixtures("without_workspace")
     def test_dry_run_is_no_write(self, bank: Bank, work: Work, fault: Act) -> None:
         proxy = bank.proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
@@ -178,12 +179,13 @@ class TestExactlyOnce:
         bank.connect(proxy).execute("VACUUM")
         assert proxy.count(APPLY) == 1
 
+    @pytest.mark.usefixtures("without_workspace")
     def test_duplicated_dry_run(self, bank: Bank) -> None:
         [returning] = (work for work in WORKS if work.name == "returning")
         self.succeed(bank, returning, {DRY_RUN: [duplicate]}, 30.0)
 
     def test_duplicated_reservation_leaves_a_gap(self, bank: Bank) -> None:
-        proxy = bank.proxy({DRY_RUN: [forward, duplicate]})
+        proxy = bank.proxy({DRY_RUN: [duplicate]})
         assert _transaction(bank.connect(proxy, autocommit=False)) == (1, 3)
         assert bank.rows() == [(1, 1), (3, 0)]
         assert proxy.unused() == []
