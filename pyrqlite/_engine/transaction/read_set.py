@@ -73,7 +73,8 @@ class ReadSet:
         ranges = self._partitions
         if max(len(self.times), len(self.watched)) <= _MOST_LISTED:
             names = [*map(str, self.times | self.watched)]
-            ranges = dict(zip(names, names, strict=True))
+            if len(names) <= _MOST_LISTED:
+                ranges = dict(zip(names, names, strict=True))
         return versions.changed_since(self._valid_until, ranges)
 
     def confirm(self, result: Result, time: int) -> list[Region]:
