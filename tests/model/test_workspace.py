@@ -264,6 +264,11 @@ ATTACKS = {
         "!UPDATE t SET a = 'c' WHERE id = 2",
     ),
     "next transaction": program("", RAISE, "rollback", "begin", f"{RAISE} RETURNING n"),
+    "ignored row of a wrong type": program(
+        "CREATE TABLE u (id INTEGER PRIMARY KEY, n INT) STRICT; INSERT INTO u VALUES (1, 1)",
+        "INSERT OR IGNORE INTO u VALUES (1, 1.5)",
+    ),
+    "restore without versions": program("", GET, "restore", SUM),
     "IN a table": program(
         CHILD, "INSERT INTO done VALUES (2, 1 IN u) RETURNING n", "!DELETE FROM u"
     ),

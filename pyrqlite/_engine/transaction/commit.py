@@ -15,6 +15,7 @@ from pyrqlite._engine.send_write import (
     NewerError,
     OldSchemaError,
     checked_notes,
+    lacks_version_table,
     retry_missing_table,
     send_write,
 )
@@ -241,6 +242,8 @@ def make_consistent(session: Session, history: History) -> Flow[None]:
             return
         items = [versions.CLOCK, history.read_set.probe()]
         clock, probed = (yield from send_query(session, items, "linearizable")).results
+        if lacks_version_table(probed):
+            raise SerializationError("the database has been restored: run the transaction again")
         newer = history.read_set.confirm(probed.check(), session.database.clock.read(clock))
         due = (
             (yield from _outdated(session, history))

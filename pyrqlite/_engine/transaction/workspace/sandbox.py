@@ -265,6 +265,9 @@ class Sandbox:
                 try:
                     attempt.rows += cursor.execute(plan.text, tuple(values))
                 except apsw.ConstraintError as error:
+                    # For the hooks, STRICT is checked early: also in a row that the server would skip.
+                    if error.extendedresult == apsw.SQLITE_CONSTRAINT_DATATYPE:
+                        self._refuse(str(error))
                     attempt.error = attempt.error or error  # the other rows may miss covers too
                 attempt.changes = self._sqlite.changes()
                 attempt.count += attempt.changes
