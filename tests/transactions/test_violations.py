@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -16,6 +17,7 @@ from pyrqlite import (
     OperationalError,
     SerializationError,
 )
+from pyrqlite._engine.transaction.history import History
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
 
@@ -165,3 +167,16 @@ def test_failed_commit_of_sqlite3_fails_until_the_rollback(
             one.execute(sql)
     one.rollback()
     assert query(one, "SELECT * FROM plain") == []
+
+
+def test_ctrl_c_leaves_no_write_that_is_seen_but_not_committed() -> None:
+    with closing(pyrqlite.connect(":memory:")) as connection:
+        connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
+        connection.execute("INSERT INTO t VALUES ('a')")
+        with (
+            mock.patch.object(History, "add_write", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            connection.execute("INSERT INTO t VALUES ('b')")
+        with pytest.raises(OperationalError, match="interrupted"):
+            connection.execute("SELECT * FROM t")

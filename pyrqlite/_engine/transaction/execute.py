@@ -42,6 +42,12 @@ def execute_in(
     transaction.check_usable()
     try:
         outcome = yield from _execute(session, transaction, statement, rows, options)
+    except KeyboardInterrupt:
+        # It came between two lines of the driver, and not while that waited. The workspace may have a write
+        # that the history lacks: the program would see it, and the commit would not apply it.
+        if statement.kind is not StatementKind.READ:
+            transaction.fail(OperationalError("a write was interrupted: roll back"))
+        raise
     except DatabaseError as error:
         # An error of SQLite tells something about the data too.
         if (
