@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
+import functools
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+if TYPE_CHECKING or sys.version_info >= (3, 12):
+    from functools import cached_property as cached_property
+else:
+
+    def cached_property(function):
+        """Return the standard property without its lock, which in Python 3.11 all instances share."""
+        made = functools.cached_property(function)
+        made.lock = nullcontext()
+        return made
 
 
 class HasLock(Protocol):

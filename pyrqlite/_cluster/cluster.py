@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import base64
 import time
-from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.discovery import Probe, SingleFlight
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
-from pyrqlite._forks import with_lock
+from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.io import RequestKind
 from pyrqlite.errors import InterfaceError

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import cached_property, lru_cache, partial
+from functools import lru_cache, partial
 from typing import Self
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
 from pyrqlite._plan.bulk_insert import is_packable, may_add_own_parents
 from pyrqlite._plan.columns import (

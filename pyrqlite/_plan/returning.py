@@ -16,9 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from typing import NamedTuple
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.columns import EXACT, MAX_ARGUMENTS, with_long_reals
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.packed_read import unpack_rows

@@ -12,10 +12,10 @@ import itertools
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from operator import attrgetter
 from typing import NamedTuple
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.footprint import footprint
 from pyrqlite._protocol.messages import Item, item

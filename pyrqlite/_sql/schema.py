@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from itertools import pairwise
 from operator import call
 from typing import Any, TypeVar
 
+from pyrqlite._forks import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.grammar.statements import parse_default, parse_definition

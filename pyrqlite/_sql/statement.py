@@ -8,9 +8,10 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from itertools import pairwise
 
+from pyrqlite._forks import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.statements import parse_tokens
 from pyrqlite._sql.identifiers import fold

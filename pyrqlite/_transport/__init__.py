@@ -7,9 +7,9 @@ import struct
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
 from typing import TYPE_CHECKING, Protocol
 
+from pyrqlite._forks import cached_property
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node

@@ -15,11 +15,11 @@ import ssl
 import time
 from collections import defaultdict, deque
 from collections.abc import Coroutine, Iterable
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
 
+from pyrqlite._forks import cached_property
 from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, next_probe_delay, reason
 from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (

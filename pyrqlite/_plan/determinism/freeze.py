@@ -10,9 +10,9 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from typing import NamedTuple
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.determinism.calls import Calls, calls_in, keep_names
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import (

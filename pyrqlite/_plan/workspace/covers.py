@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from typing import NamedTuple
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.columns import PLAIN, STORED, with_long_reals
 from pyrqlite._plan.regions import key_partition, lookup_partitions
 from pyrqlite._sql import tree

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
 from typing import NamedTuple
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
 from pyrqlite._plan.workspace.alike import check_alike
 from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer, Row
