@@ -89,6 +89,15 @@ def own_transports() -> Iterator[None]:
     give_transports_back()
 
 
+@pytest.fixture(autouse=True)
+def young_transactions(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A busy machine must not decide whether a commit reads again. Tests of that set the limit themselves."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not request.node.get_closest_marker("slow"):
+            patch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 1e6)
+        yield
+
+
 @pytest.fixture(scope="session")
 def rqlited_binary() -> Path:
     """The rqlited program."""

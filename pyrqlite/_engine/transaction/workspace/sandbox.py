@@ -266,7 +266,7 @@ class Sandbox:
                     attempt.rows += cursor.execute(plan.text, tuple(values))
                 except apsw.ConstraintError as error:
                     # For the hooks, STRICT is checked early: also in a row that the server would skip.
-                    if error.extendedresult == apsw.SQLITE_CONSTRAINT_DATATYPE:
+                    if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:
                         self._refuse(str(error))
                     attempt.error = attempt.error or error  # the other rows may miss covers too
                 attempt.changes = self._sqlite.changes()
