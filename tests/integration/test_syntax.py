@@ -34,6 +34,8 @@ def pair(server: RunningServer) -> Iterator[list[Any]]:
         closing(pyrqlite.sqlite3.connect(server.url, **options)) as driver,
     ):
         yield [oracle, driver]
+        assert driver.in_transaction == oracle.in_transaction
+        driver.rollback()
 
 
 def answer(connection: Any, sql: str) -> str:

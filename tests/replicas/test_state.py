@@ -82,7 +82,8 @@ class TestCounts:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
         snapshot_all(stated)
         stored = {str(rows(node, "SELECT * FROM audit")) for node in stated.nodes}
-        fate = run(stated, body, freeze=False)
+        # The dry run of a transaction would leave its rowid on all nodes.
+        fate = run(stated, body, freeze=False, autocommit=True)
         after = [rows(node, "SELECT rowid_seen FROM audit LIMIT 1") for node in stated.nodes]
         assert fate.acknowledged
         assert stored == {"[]"}

@@ -54,6 +54,7 @@ def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> 
             try:
                 connection.commit()
             except SerializationError:
+                connection.rollback()
                 fate.refused.add(number)
             else:
                 fate.acknowledged.add(number)

@@ -78,6 +78,8 @@ FAILING = {
     "SQLite, and so the driver, does not take '/*' at the very end for a comment": """
         *.test_execute_with_appended_comments""",
     "errors of a trace function are not shown": "*.test_trace_bad_handler",
+    "an adapter that empties the list of parameters causes a ProgrammingError, not an IndexError": """
+        RegressionTests.test_bind_mutating_list""",
 }
 # Newer Pythons warn of more, and have tests for it.
 _WARNINGS = {
