@@ -73,6 +73,8 @@ class AsyncCursor(BaseCursor[R]):
     async def executescript(self, sql_script: str) -> Self:
         """Run the statements of a script and return this cursor. All are applied, or none.
 
+        A VACUUM commits what comes before it.
+
         Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
         """
         return await self._connection.run(self._executescript(sql_script))

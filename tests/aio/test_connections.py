@@ -283,7 +283,7 @@ class TestLoops:
 
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
-        served = answer(b'{"results":[{},{},{}]}')  # the statement's is between the driver's own
+        served = answer(b'{"results":[{},{},{},{},{},{}]}')  # all but one are the driver's own
 
         async def main(url: str) -> None:
             for _ in range(3):
@@ -432,7 +432,7 @@ class TestEnds:
                 server.wait_closed(0)  # it blocks the loop
                 await connection.execute("REINDEX")
 
-        served = answer(b'{"results":[{},{},{}]}')  # the statement's is between the driver's own
+        served = answer(b'{"results":[{},{},{},{},{},{}]}')  # all but one are the driver's own
         with SocketServer([served], [served]) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}"))
         assert len(server.received) == 2

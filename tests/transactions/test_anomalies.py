@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pyrqlite import Connection, SerializationError
+from pyrqlite import Connection, RowcountWarning, SerializationError
 from tests.transactions.clients import Connect, query, without_assertions
 
 
@@ -147,8 +147,11 @@ def test_changed_row_count(
     paid = one.execute(f"UPDATE t SET b = 'paid' WHERE {condition}").rowcount
     one.execute("INSERT INTO plain VALUES ('paid', ?)", (paid,))
     pay(other, 2, 0)
-    assert commits(one) is not asserted
-    if not asserted:
+    if asserted:
+        assert not commits(one)
+    else:
+        with pytest.warns(RowcountWarning):
+            one.commit()
         assert query(other, "SELECT y FROM plain") == [(2,)]
         assert query(other, "SELECT count(*) FROM t WHERE b = 'paid'") == [(1,)]
 
