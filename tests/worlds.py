@@ -9,7 +9,7 @@ import inspect
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
 
@@ -179,7 +179,7 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
     """
     if isinstance(connection, Facade):
         inner: Any = _inner(connection)._transport
-        _replaced.append(inner)
+        _undo.callback(vars(inner).pop, "send", None)
         made = transport(Carried(inner, inner.send))
 
         async def send(node: Node, request: Request) -> Response:
@@ -188,16 +188,17 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
         inner.send = send
     else:
         cluster = connection.session.cluster
+        # The cluster outlives the test if another one has left a connection open.
+        _undo.callback(setattr, cluster, "transport", cluster.transport)
         cluster.transport = transport(cluster.transport)
 
 
-_replaced: list[Any] = []
+_undo = ExitStack()
 
 
 def give_transports_back() -> None:
-    """Have the shared transports of event loops send by themselves again."""
-    while _replaced:
-        vars(_replaced.pop()).pop("send", None)
+    """Undo each `replace_transport`."""
+    _undo.close()
 
 
 class Module:
