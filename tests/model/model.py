@@ -11,7 +11,8 @@ the same outcome for each of its steps.
   has undone need not hold, as in a database with locks.
 - A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
   cost each client one later conflict that names the schema.
-- A new key is higher than all keys that are there.
+- A new key is higher than all keys that are there, except those that others have committed since the
+  transaction's first new key in that table.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY. Any other error that SQLite does not raise is a difference.
 """
@@ -180,6 +181,16 @@ class Model:
             self.judge(Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
 
     def _judge_keys(self, step: Step, told: Outcome) -> None:
-        keys = [self.oracle.highest_key, *(key for key in told.keys if key is not None)]
+        own = [
+            key
+            for earlier, outcome in self._events
+            if earlier.keys and step.keys and earlier.keys.table == step.keys.table
+            for key in outcome.keys
+            if key is not None
+        ]
+        highest = self.oracle.highest_key
+        if own and self._first != self._newest:
+            highest = min(highest, own[-1])
+        keys = [highest, *(key for key in told.keys if key is not None)]
         if keys != sorted(set(keys)):
             raise Difference("order of keys", f"{step}\n{keys[1:]} after {keys[0]}")

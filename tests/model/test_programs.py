@@ -62,3 +62,15 @@ def test_trigger_refuses_a_pipeline_that_is_replayed(checker: Checker) -> None:
     script = "INSERT INTO t VALUES (1); DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 1)"
     program = Program(setup, (Step(0, "pipeline", script),), ("serializable",))
     assert checker.difference(program) is None
+
+
+def test_returning_all_columns_after_outside_ddl(checker: Checker) -> None:
+    steps = (
+        Step(0, "execute", "INSERT INTO t VALUES (1)"),
+        Step(0, "execute", "INSERT INTO t VALUES (2)"),
+        Step(0, "shell", "ALTER TABLE t ADD extra DEFAULT 4"),
+        Step(0, "begin"),
+        Step(0, "execute", "INSERT INTO t (id) VALUES (7) RETURNING *"),
+    )
+    program = Program(("CREATE TABLE t (id INTEGER PRIMARY KEY)",), steps, ("autocommit",))
+    assert checker.difference(program) is None

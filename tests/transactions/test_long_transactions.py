@@ -259,3 +259,50 @@ def test_one_warning_names_the_cause(one: Connection) -> None:
     ) as caught:
         assert all(query(one, "SELECT x FROM plain") for _ in range(110))
     assert len(caught) == 1
+
+
+def larger_limits() -> Any:
+    """As after many dry runs: the workspace runs the transaction again, with the writes that it had left out."""
+    return mock.patch("pyrqlite._engine.transaction.workspace.workspace.scale_for", return_value=4)
+
+
+def test_deferred_violation_stays_when_limits_grow(
+    one: Connection, oracle: sqlite3.Connection
+) -> None:
+    compare(one, oracle, ["PRAGMA defer_foreign_keys = ON", "INSERT INTO child VALUES (5, 77)"])
+    with larger_limits():
+        compare(one, oracle, ["SELECT * FROM child", "DELETE FROM child WHERE id = 5"])
+    one.commit()
+
+
+@pytest.mark.parametrize("column", ["TEXT DEFAULT 1.50", "varchar(9) DEFAULT -0.10"])
+def test_old_rows_have_a_default_as_on_the_server(
+    one: Connection, oracle: sqlite3.Connection, column: str
+) -> None:
+    update = "UPDATE old SET a = 7 WHERE id = 5"
+    compare(one, oracle, [f"ALTER TABLE old ADD b {column}", update])
+    told = query(one, "SELECT * FROM old")  # versions of SQLite differ
+    one.commit()
+    assert query(one, "SELECT * FROM old") == told
+
+
+@pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
+@pytest.mark.parametrize("clock", ["CURRENT_TIMESTAMP", "julianday('NOW')", "strftime('%f')"])
+def test_clock_of_a_trigger_is_no_conflict(
+    one: Connection, other: Connection, oracle: sqlite3.Connection, clock: str
+) -> None:
+    other.execute(f"CREATE TRIGGER g AFTER UPDATE ON old BEGIN INSERT INTO log SELECT {clock}; END")
+    with mock.patch("pyrqlite._engine.transaction.workspace.sandbox._call", side_effect=range(99)):
+        one.execute("UPDATE old SET a = 7 WHERE id = 5")
+        assert query(one, "SELECT * FROM log") == [(0,)]
+        one.executemany("INSERT INTO counted VALUES (?, NULL)", [(n,) for n in range(9, 2100)])
+        with larger_limits():
+            assert query(one, "SELECT * FROM log") == [(0,)]
+    one.commit()
+
+
+@pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
+def test_clock_in_a_check_is_an_error(one: Connection, oracle: sqlite3.Connection) -> None:
+    create = "CREATE TABLE made (born CHECK (born < date('now')))"
+    compare(one, oracle, [create, "INSERT INTO made VALUES ('2000-01-01')"])
+    one.commit()

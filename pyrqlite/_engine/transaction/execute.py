@@ -94,8 +94,11 @@ def _execute(
         flow = write_in(session, transaction, write, rows, options)
         outcome = yield from resolve_violation(session, transaction, statement, flow)
     except ProgrammingError as error:
-        yield from _check_columns(session, transaction, write, error)
+        if "column" in str(error):
+            yield from _check_columns(session, transaction, write, str(error))
         raise
+    if statement.has_returning and session.database.schema_cache.schema is not schema:
+        yield from _check_columns(session, transaction, write, "RETURNING may lack columns")
     if kind is StatementKind.WRITE and rows:
         _infer_state(transaction, write, len(rows), outcome)
     _note_told(transaction, earlier_writes, outcome)
@@ -103,18 +106,18 @@ def _execute(
 
 
 def _check_columns(
-    session: Session, transaction: Transaction, write: WritePlan, error: ProgrammingError
+    session: Session, transaction: Transaction, write: WritePlan, symptom: str
 ) -> Flow[None]:
-    """Raise SerializationError if a missing column may be one that the driver has added by an old schema."""
-    if "column" not in str(error) or transaction.history.changes_schema:
+    """Raise SerializationError if the driver has put columns into a write by an old schema."""
+    if transaction.history.changes_schema:
         return
     if (yield from has_changed(session, expected_definitions(write.schema, write.used_names))):
         session.database.expire_schema()
         conflict = SerializationError(
-            f"another client has changed the schema ({error}): run the transaction again"
+            f"another client has changed the schema ({symptom}): run the transaction again"
         )
         yield from transaction.abort(conflict)
-        raise conflict from error
+        raise conflict
 
 
 def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome: Outcome) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import CURRENT_TIME, DATE_FUNCTIONS, meaning_of
 from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.schema import Column, Table
 from pyrqlite.types import Value
@@ -59,8 +60,8 @@ def check_alike(node: tree.Node) -> None:
 
 # Functions that are alike for most values
 
-_DATE_FUNCTIONS = words("date datetime julianday strftime time timediff unixepoch")
-GUARDED_FUNCTIONS = _DATE_FUNCTIONS | words("format glob like printf substr substring")
+CLOCK_KEYWORDS = words("current_date current_time current_timestamp")
+GUARDED_FUNCTIONS = frozenset(DATE_FUNCTIONS) | words("format glob like printf substr substring")
 # Not `localtime` and `utc`, which use the zone of the machine; nor `end of` and `weekday -1` of SQLite 3.55.
 _MODIFIER = re.compile(
     r"[-+\d].*|start of (day|month|year)|weekday \d|unixepoch|julianday|auto|subsec(ond)?|ceiling|floor",
@@ -71,13 +72,21 @@ _ROUNDED = re.compile(r":\d\d\.999[5-9]|%J")
 _FORMAT = re.compile(r"([^%]|%[-+ ,\d]*(\.[0-6])?[%cdfioqQsuwxX])*")
 
 
+def reads_clock(function: str, arguments: Sequence[Value]) -> bool:
+    """Return whether a call with these values depends on the current time."""
+    if function not in DATE_FUNCTIONS:
+        return function in CLOCK_KEYWORDS
+    times = arguments[DATE_FUNCTIONS[function]]
+    return not times or any(meaning_of(each) in CURRENT_TIME for each in times)
+
+
 def is_call_alike(function: str, arguments: Sequence[Value], result: Value) -> bool:
     """Return whether the server would have the same result for one of the GUARDED_FUNCTIONS."""
     if bytes in map(type, arguments):  # in apsw's build no pattern matches a blob
         return False
     if function in ("format", "printf"):  # before 3.55, an empty result may be NULL
         return bool(result and _FORMAT.fullmatch(str(arguments[0])))
-    if function in _DATE_FUNCTIONS:
+    if function in DATE_FUNCTIONS:
         texts = [*map(str, arguments)]
         modifiers = texts[2 if function in ("strftime", "timediff") else 1 :]
         return all(map(_MODIFIER.fullmatch, modifiers)) and not any(map(_ROUNDED.search, texts))

@@ -17,6 +17,7 @@ from pyrqlite._plan.workspace.covers import Layout, NeedsServer
 from pyrqlite._plan.workspace.scans import Scan, Scans, compare_alike
 from pyrqlite._plan.workspace.writes import PARTIAL_RESOLUTIONS, check_write
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ForeignKey, Index, Schema, Table, Trigger
 from pyrqlite._sql.splice import Edit, splice
@@ -56,6 +57,9 @@ class Hooks:
 
     def triggers(self, layout: Layout) -> list[str]:
         """Return the DDL that prepares a table for writes. Raises NeedsServer if that is not possible."""
+        if any(sources_of(check) & Source.CLOCK for check in layout.table.checks):
+            # SQLite refuses date('now') there, but the date functions of the sandbox cannot tell.
+            raise NeedsServer(f"a CHECK of {layout.name} reads the clock")
         statements = []
         for trigger in layout.table.triggers:  # they fire in the reverse of this order
             statements += [

@@ -7,7 +7,7 @@ from pyrqlite._plan.workspace.alike import check_upsert
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer
 from pyrqlite._plan.workspace.scans import Scans
 from pyrqlite._sql import tree
-from pyrqlite._sql.schema import ROWID_NAMES, Table
+from pyrqlite._sql.schema import ROWID_NAMES, Table, affinity_of
 
 # After such an error, more or less than the statement is undone.
 PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
@@ -52,11 +52,23 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
 def keeps_rows(ddl: tree.Node) -> bool:
     """Return whether the rows that the server has without this DDL can still be loaded after it."""
     match ddl:
-        case tree.AlterTable(action="ADD COLUMN"):  # they get its DEFAULT
-            return all(name.folded not in ROWID_NAMES for name in ddl.walk(tree.Name))
+        case tree.AlterTable(action="ADD COLUMN", new=tree.ColumnDefinition() as column):
+            return _has_one_default(column) and all(
+                name.folded not in ROWID_NAMES for name in ddl.walk(tree.Name)
+            )
         case tree.Drop(kind):
             return kind != "table"
     return isinstance(ddl, tree.CreateIndex | tree.CreateTrigger | tree.CreateView)
+
+
+def _has_one_default(column: tree.ColumnDefinition) -> bool:
+    """Return whether old rows get the same DEFAULT as new ones. `TEXT DEFAULT 1.50` may give '1.50' and '1.5'."""
+    if affinity_of(column.type.words if column.type else "") not in ("TEXT", "BLOB"):
+        return True
+    return all(
+        isinstance(each.value, tree.Literal) and not isinstance(each.value.value, float)
+        for each in column.walk(tree.Default)
+    )
 
 
 def redefined_table(ddl: tree.Node) -> str | None:

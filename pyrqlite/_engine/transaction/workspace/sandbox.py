@@ -36,6 +36,9 @@ _MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
 _ROWS_AT_ONCE = 2000  # that are loaded
 _NO_ROWID = -(2**63)
 
+# The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
+ClockReadings = dict[tuple[Value, ...], Value]
+
 
 @dataclass(slots=True)
 class Attempt:
@@ -43,6 +46,7 @@ class Attempt:
 
     plan: WorkspacePlan
     reserved: range  # keys of its target that no row has
+    readings: ClockReadings
     missing: dict[Cover, None] = field(default_factory=dict)  # an ordered set
     columns: list[tuple[str, str]] = field(default_factory=list)  # names and declared types
     rows: list[tuple[Any, ...]] = field(default_factory=list)
@@ -142,6 +146,8 @@ class Sandbox:
         plain = apsw.Connection(":memory:")
         for name in alike.GUARDED_FUNCTIONS:
             define(name, partial(Sandbox._on_guarded_call, own, plain, name), deterministic=True)
+        for name in alike.CLOCK_KEYWORDS:
+            define(name, partial(Sandbox._on_guarded_call, own, plain, name), 0)
         define(hooks.NEED, partial(Sandbox._on_hook, own))
         define(hooks.REFUSE, partial(Sandbox._refuse, own))
         define(hooks.AUTOMATIC_KEY, partial(Sandbox._on_automatic_key, own))
@@ -205,7 +211,9 @@ class Sandbox:
 
     # Statements
 
-    def run(self, plan: WorkspacePlan, rows: Sequence[Row], reserved: range = range(0)) -> Attempt:
+    def run(
+        self, plan: WorkspacePlan, rows: Sequence[Row], reserved: range, readings: ClockReadings
+    ) -> Attempt:
         """Run a statement once for each row of values: all or nothing. Raises NeedsServer."""
         if self._lost:
             raise NeedsServer(self._lost)
@@ -214,7 +222,7 @@ class Sandbox:
         for layout in plan.written:
             if layout.name not in self._definitions.hooked:
                 self._add_hooks(layout)
-        attempt = Attempt(plan, reserved)
+        attempt = Attempt(plan, reserved, readings)
         for values in rows if plan.scans else ():
             self._look(attempt, plan.scans, values, attempt.read)
         if attempt.missing and plan.shows is Shows.EXISTENCE and len(rows) == len(plan.scans) == 1:
@@ -311,9 +319,9 @@ class Sandbox:
 
     def _on_guarded_call(self, plain: apsw.Connection, function: str, *arguments: Any) -> Any:
         """Look at the values of a built-in function. It is hidden here, so another connection runs it."""
-        result = plain.execute(
-            f"SELECT {function}({','.join('?' * len(arguments))})", arguments
-        ).get
+        result = _call(plain, function, arguments)
+        if (attempt := self._attempt) is not None and alike.reads_clock(function, arguments):
+            result = attempt.readings.setdefault((function, *arguments), result)
         if not alike.is_call_alike(function, arguments, result):
             self._refuse(f"the server may have another result of {function}() for its values")
         return result
@@ -543,6 +551,11 @@ class Sandbox:
         _truncate(self._loaded, loaded)
         for statements in [*self._definitions.hooked.values()][hooked:]:
             self._sqlite.execute(";".join(statements))
+
+
+def _call(sqlite: apsw.Connection, function: str, arguments: Row) -> Any:
+    marks = ",".join("?" * len(arguments))
+    return sqlite.execute(f'SELECT "{function}"({marks})', tuple(arguments)).get
 
 
 def _is_reserved(attempt: Attempt, cover: Cover) -> bool:

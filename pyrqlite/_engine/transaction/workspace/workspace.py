@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeVar
 
 from pyrqlite._engine.schema import current_schema
@@ -39,7 +39,7 @@ from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import OperationalError, SerializationError
 
 if TYPE_CHECKING:
-    from pyrqlite._engine.transaction.workspace.sandbox import Attempt, Sandbox
+    from pyrqlite._engine.transaction.workspace.sandbox import Attempt, ClockReadings, Sandbox
 
 T = TypeVar("T")
 
@@ -68,6 +68,7 @@ class Run:
     tables: frozenset[str] = frozenset()
     # If a dry run has given its result: what is stale unless it can run here after all.
     changed: Mapping[str, frozenset[str] | None] | None = None
+    readings: ClockReadings = field(default_factory=dict)
 
 
 class _Stale(NamedTuple):
@@ -294,7 +295,7 @@ class Workspace:
         try:
             if self._loading and self._loading[0] is run and self._loading[1] in self._fetched:
                 self._load(sandbox, *self._loading)
-            while (attempt := sandbox.run(run.plan, run.rows, run.reserved)).missing:
+            while (attempt := sandbox.run(run.plan, run.rows, run.reserved, run.readings)).missing:
                 missing = dict.fromkeys(map(self._widened, attempt.missing))
                 if unknown := [cover for cover in missing if not self._is_at_hand(cover)]:
                     raise _Missing(unknown)
@@ -354,7 +355,11 @@ class Workspace:
         if self._work > _WORK_BEFORE_PAUSE:
             raise _Missing
         if isinstance(entry, Run):
-            self._note(entry, self._attempt(entry))
+            applied, attempt = self._applied, self._attempt(entry)
+            if attempt.error is not None and entry.told is None:
+                self._applied = applied  # a PRAGMA may have deferred its foreign keys
+                raise NeedsServer("it fails here, but the transaction has accepted it")
+            self._note(entry, attempt)
             self._work += len(entry.rows)
             return
         self._applied = None
