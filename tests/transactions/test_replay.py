@@ -144,12 +144,14 @@ def test_a_read_validates_in_its_own_small_request(one: Connection, other: Conne
     other.execute("UPDATE account SET note = 'not read' WHERE id = 1")
     query(one, BALANCE, 2)
     sent = counting(one)
-    for key in range(10, 70):
+    for key in range(10, 90):
         other.execute("UPDATE account SET n = n + 1 WHERE id = 99")
         query(one, BALANCE, key)
     one.commit()
-    assert sent.paths == ["/db/execute", "/db/query"] * 60  # the clients share a transport
-    assert len({len(request.body or b"") for request in sent.requests[71::2]}) == 1
+    # The clients share a transport, which also asks for the nodes after a second.
+    requests = [each for each in sent.requests if each.path.startswith("/db/")]
+    assert [each.path for each in requests] == ["/db/execute", "/db/query"] * 80
+    assert len({len(request.body or b"") for request in requests[135::2]}) == 1
 
 
 @pytest.mark.usefixtures("without_workspace")
