@@ -108,8 +108,8 @@ SABOTAGES = {
         ),
     ),
     "what was told is compared": Sabotage(
-        "transaction.steps.Observation.check",
-        returns(None),
+        "transaction.steps.Digest.matches",
+        returns(True),
         history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
     ),
     "own rows are validated": Sabotage(

@@ -180,3 +180,13 @@ def test_ctrl_c_leaves_no_write_that_is_seen_but_not_committed() -> None:
             connection.execute("INSERT INTO t VALUES ('b')")
         with pytest.raises(OperationalError, match="interrupted"):
             connection.execute("SELECT * FROM t")
+
+
+def test_missing_table_of_a_returning_is_validated(one: Connection, other: Connection) -> None:
+    with pytest.raises(OperationalError, match="no such table"):
+        one.execute("DELETE FROM later RETURNING n")
+    assert one.in_transaction
+    one.execute("INSERT INTO plain VALUES (1, 0)")
+    other.execute("CREATE TABLE later (n)")
+    with pytest.raises(SerializationError):
+        one.commit()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pyrqlite._engine.batch import make_batch
+from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
@@ -19,11 +19,11 @@ from pyrqlite._engine.transaction.workspace.execute import define_locally, write
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.returning import makes_key
 from pyrqlite._plan.workspace.covers import NeedsServer
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError
+from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError, ProgrammingError
 
 
 def write_in(
@@ -116,7 +116,13 @@ def _run_write(
 ) -> Flow[Outcome]:
     """Add a write with the result of a dry run."""
     statement, schema = prepared.statement, prepared.schema
-    batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
+    try:
+        batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
+    except ProgrammingError:
+        # The table of its RETURNING is missing. The server has to say so: then the commit validates that.
+        write.items = [item(statement.without_returning, prepared.values)]
+        yield from _run(session, transaction, write, Batch([*write.items]).outcome, keyed)
+        raise
     write.items = batch.items
     is_copy = keyed.plan.copies_rows and not batch.returns_rows
     has_primary_key = makes_key(statement, schema)
