@@ -422,7 +422,8 @@ class Table:
 class Schema:
     """The main database's tables, views and triggers, by folded names; and whether foreign keys are enforced.
 
-    `tracked` are the tables whose triggers note the writes of other programs; these triggers are not listed.
+    `tracked` are the tables whose triggers note the writes of other programs, with the SQL of these by their
+    names. They are not among `triggers`.
 
     `version` is SQLite's schema cookie, which nodes may count differently; `answers` are the texts from
     which all this was read. Schemas are equal only if they are the same object, so that they can
@@ -434,7 +435,7 @@ class Schema:
     tables: Mapping[str, Table]
     views: Mapping[str, View]
     triggers: Mapping[str, Sequence[Trigger]]
-    tracked: frozenset[str] = frozenset()
+    tracked: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     answers: tuple[str, ...] = field(default=(), repr=False)
     size_of_tables: int = 0  # the result of SIZE_OF_TABLES
     # Views and virtual tables with their columns, once the server has told these; None if broken.
@@ -534,10 +535,10 @@ def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> 
     triggers: dict[str, list[Trigger]] = {}
     views: dict[str, View] = {}
     texts: dict[str, str] = {}
-    tracked: set[str] = set()
+    tracked: dict[str, dict[str, str]] = {}
     for kind, name, table, sql in objects:
         if kind == "trigger" and name.startswith(INTERNAL_PREFIX):
-            tracked.add(fold(table))
+            tracked.setdefault(fold(table), {})[name] = sql
         elif kind == "trigger":
             triggers.setdefault(fold(table), []).append(Trigger(name, table, sql or ""))
         elif kind == "view":
@@ -560,9 +561,7 @@ def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> 
         for name, kind, without_rowid, strict in listed
         if kind != "view"
     }
-    return Schema(
-        version, bool(enforces), tables, views, triggers, frozenset(tracked), tuple(answers), size
-    )
+    return Schema(version, bool(enforces), tables, views, triggers, tracked, tuple(answers), size)
 
 
 def _columns(rows: Iterable[list[Any]]) -> dict[str, list[Column]]:

@@ -244,3 +244,17 @@ def test_one_of_many_writes_that_contradicts_what_was_seen(
     other.execute("DELETE FROM t WHERE id = 1")
     with pytest.raises(SerializationError, match="run the transaction again"):
         one.executemany("DELETE FROM t WHERE id = ?", [(1,), (2,)])
+
+
+@pytest.mark.parametrize("reads_both", [False, True])
+def test_one_query_does_not_mix_rows_of_two_times(
+    one: Connection, other: Connection, reads_both: bool
+) -> None:
+    other.execute("UPDATE t SET a = 100")
+    query(one, "SELECT b FROM t WHERE id = 1")
+    other.execute("UPDATE t SET a = a + iif(id = 1, -5, 5)")
+    if reads_both:
+        query(one, "SELECT b FROM t WHERE id = 2")
+    one.execute("UPDATE t SET b = 'x' WHERE id = 2")
+    assert query(one, "SELECT sum(a) FROM t WHERE id IN (1, 2)") == [(200,)]
+    one.commit()

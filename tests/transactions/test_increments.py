@@ -141,3 +141,12 @@ def test_the_last_item_is_sold_once(one: Connection, other: Connection) -> None:
     one.rollback()
     with pytest.raises(IntegrityError):
         one.execute(sell)
+
+
+@pytest.mark.usefixtures("counter")
+@pytest.mark.parametrize("script", ["DELETE FROM c; DELETE FROM t", f"DROP TABLE c; {TABLE}"])
+def test_a_script_may_remove_the_row(one: Connection, other: Connection, script: str) -> None:
+    assert one.execute(BY_ID).rowcount == 1
+    other.executescript(script)
+    with pytest.raises(SerializationError):
+        one.commit()

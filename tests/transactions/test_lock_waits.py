@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
 
@@ -82,3 +83,14 @@ def test_only_those_are_woken_whose_turn_it_is() -> None:
     wakeups = [queue.join(frozenset(name), str(place)) for place, name in enumerate("aab")]
     queue.leave("holder")
     assert [each.done() for each in wakeups] == [True, False, True]
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_process_does_not_wait_to_be_woken_by_its_parent() -> None:
+    queue = LocalQueue()
+    queue.join(frozenset("a"), "parent")
+    if not (child := os.fork()):
+        os._exit(queue.is_wanted(frozenset("a")))
+    assert os.waitpid(child, 0)[1] == 0
+    assert queue.is_wanted(frozenset("a"))

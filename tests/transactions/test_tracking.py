@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from pyrqlite._engine.transaction import tracking
+from pyrqlite._engine.transaction.history import History
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 from tests.transactions.clients import query
@@ -118,3 +120,17 @@ def test_tracking_outlasts_a_migration(
     other.admin.untrack(table)
     other.execute(f"DELETE FROM {table}")
     assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []
+
+
+def test_triggers_that_lack_a_region_are_replaced(
+    one: Connection, other: Connection, outsider: Execute, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(History, "age", 0.0)  # no last look
+    other.execute("INSERT INTO t VALUES (1, 1, 'x')")
+    for sql in tracking.track("t"):
+        outsider(sql.replace(", ('t-!')", ""))
+    other.admin.track("t")
+    assert one.execute("UPDATE t SET a = a + 1 WHERE id = 1").rowcount == 1
+    outsider("DELETE FROM t")
+    with pytest.raises(SerializationError):
+        one.commit()

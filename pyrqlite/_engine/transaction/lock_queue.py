@@ -86,7 +86,11 @@ class LocalQueue:
     _lock: Any
 
     def __init__(self) -> None:
-        with_lock(self)
+        # A forked process begins anew: it would never see the holders of its parent leave.
+        with_lock(self, LocalQueue._clear)
+        self._clear()
+
+    def _clear(self) -> None:
         self._waiting: dict[str, frozenset[str]] = {}
         self._wakeups: dict[str, Future[None]] = {}
         # Holders whose transactions were rolled back, and whose tickets still exist.

@@ -39,6 +39,10 @@ class ReadSet:
         """Whether a probe would ask for nothing."""
         return not (self.times or self.watched)
 
+    def is_current(self, time: int) -> bool:
+        """Return whether a read at this time is known to hold at the time of the latest one."""
+        return max(time, self._valid_until) >= self._last_read
+
     def add(self, regions: Mapping[Region, int], time: int) -> None:
         """Add the regions of a read at this time. A region keeps the earliest of its versions."""
         self._valid_until = time if self.is_empty else min(self._valid_until, time)

@@ -31,14 +31,7 @@ _EVENTS = ("INSERT", "UPDATE", "DELETE")
 
 def track(table: str) -> list[str]:
     """Return the statements that create the triggers of a table."""
-    name = fold(table)
-    write_set = (
-        ANYTHING,
-        Region.unspecified_rows(name),
-        Region.whole_table(name),
-        Partition.by_existence(name).unspecified,
-    )
-    rows = ", ".join(f"({quote_text(region)})" for region in write_set)
+    rows = ", ".join(_noted_rows(fold(table)))
     triggers = [
         one_line(f"""
             CREATE TRIGGER IF NOT EXISTS {quote_name(_name(table, event))} AFTER {event} ON {quote_name(table)}
@@ -55,6 +48,17 @@ def track(table: str) -> list[str]:
         for event in _EVENTS
     ]
     return [*triggers, f"REPLACE INTO {VERSIONS} VALUES ({quote_text(_ROW + fold(table))}, 0)"]
+
+
+def _noted_rows(name: str) -> list[str]:
+    """Return the write set of a table's triggers, as rows of VALUES."""
+    write_set = (
+        ANYTHING,
+        Region.unspecified_rows(name),
+        Region.whole_table(name),
+        Partition.by_existence(name).unspecified,
+    )
+    return [f"({quote_text(region)})" for region in write_set]
 
 
 def untrack(table: str) -> list[str]:
@@ -75,9 +79,11 @@ def repairs(schema: Schema, names: frozenset[str]) -> list[str]:
     """
     drops: list[str] = []
     creations: list[str] = []
-    for name in sorted((names | schema.tracked) & schema.tables.keys()):
-        found = {text for text in schema.texts_of(name) if text.startswith(INTERNAL_PREFIX)}
-        is_intact = name in names and found == {_name(name, event) for event in _EVENTS}
+    for name in sorted(names.union(schema.tracked) & schema.tables.keys()):
+        found = schema.tracked.get(name, {})
+        is_intact = name in names and found.keys() == {_name(name, event) for event in _EVENTS}
+        # The triggers of an older driver may note fewer regions.
+        is_intact &= all(row in sql for row in _noted_rows(name) for sql in found.values())
         if schema.tables[name].kind == "table" and not is_intact:
             drops += map(_drop, sorted(found))
             creations += track(schema.tables[name].name)

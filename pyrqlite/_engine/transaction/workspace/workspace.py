@@ -124,6 +124,8 @@ class Workspace:
         # It has fetched all its covers again. It stays with the leader, so that once is enough.
         self._is_refreshed = False
         self._has_checked_schema = False  # at the leader
+        # It has taken rows of an earlier read, and has not asked since whether they have changed.
+        self._has_old_seed = False
         # By table: the loaded covers that no result rests on yet, the regions and the earliest time of all its
         # covers, and the tables whose rows may have gone into it.
         self._unshown: defaultdict[str, set[Cover]] = defaultdict(set)
@@ -223,6 +225,8 @@ class Workspace:
         if is_current and (self._fetched or run.observation is None):
             yield from self._fetch(())
         attempt = yield from self._run_with_fetches(run)
+        if self._has_old_seed and (run.plan.shows is Shows.ROWS or attempt.error is not None):
+            yield from self._fetch(())
         if self._is_outdated(self._shown_tables(run, attempt)) or self._may_be_lag(run, attempt):
             # Else one statement would see two times: a sum with money that was moved in between.
             yield from self.refresh()
@@ -421,7 +425,7 @@ class Workspace:
             return None
         if name in self._with_uncertain_keys or name not in self._oldest:
             return None
-        regions: set[Region] = set()
+        regions = {EVERYTHING}
         for values in run.rows:
             regions |= existence_of(layout, scan.only_cover(values) if scan else None)
         return dict.fromkeys(regions, self._oldest[name])
@@ -500,6 +504,7 @@ class Workspace:
             raise NeedsServer(self._refused[cover])
         if cover not in self._fetched and (seed := self._history.seeds.get(cover)):
             self._store(cover, seed)
+            self._has_old_seed |= not self._history.read_set.is_current(seed.time)
         return cover in self._fetched
 
     def _store(self, cover: Cover, fetched: Fetched) -> None:
@@ -539,6 +544,7 @@ class Workspace:
         time = self.time = session.database.clock.read(clock)
         if probes:
             read_set.confirm(results.pop(), time)
+            self._has_old_seed = False
         read_set.add({}, time)
         self._store_all(found, time)
         self.check_schema((yield from current_schema(session)))
