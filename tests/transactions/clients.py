@@ -37,8 +37,8 @@ class Counting:
 
     @property
     def paths(self) -> list[str]:
-        """The paths that were asked for, without their options."""
-        return [request.target.partition("?")[0] for request in self.requests]
+        """The paths that were asked for, without those of discovery, which come when they are due."""
+        return [request.path for request in self.requests if request.path.startswith("/db/")]
 
 
 def counting(connection: Connection) -> Counting:
