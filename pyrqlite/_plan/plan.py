@@ -187,6 +187,13 @@ class ReadPlan(Plan):
         )
 
     @cached_property
+    def counts_objects(self) -> bool:
+        """Whether it counts rows of sqlite_schema, and reads nothing else."""
+        if self.access.wide.tables not in ({"sqlite_master"}, {"sqlite_schema"}):
+            return False
+        return any(call.function == "count" for call in self.statement.tree.walk(tree.Call))
+
+    @cached_property
     def is_ordered(self) -> bool:
         """Whether a repetition has to return the rows in the same order."""
         return promises_order(self.statement.tree, self.schema) and not self.calls.is_random

@@ -202,9 +202,6 @@ class TestStatistics:
 
     @pytest.fixture
     def analyzed(self, stated: RqlitedCluster) -> RqlitedCluster:
-        with connected(stated, autocommit=True) as connection:
-            # The first write makes the version table, which the reads would count.
-            connection.execute("DELETE FROM done")
         let_differ(stated)
         return stated
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -31,6 +32,7 @@ from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.pragma import sees_writes, shows_schema
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError
@@ -246,6 +248,15 @@ class _Read:
             is_partial=not (self._is_serializable or is_whole),
             times=times,
         )
+        # A read that has met another schema has let the cached one expire.
+        if (
+            plan.counts_objects
+            and not is_changed
+            and plan.schema
+            and database.schema_cache.is_fresh()
+        ):
+            observation.items = [SCHEMA_QUERIES[0], *observation.items]
+            observation.read = partial(_repeated_count, plan.schema, outcome.rows, width)
         history.add_read(observation)
 
 
@@ -277,6 +288,14 @@ def _read_stored(
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:
     return unpack_columns(results[-1].check().values[0], [("", "")] * width)
+
+
+def _repeated_count(
+    schema: Schema, told: ObservedRows, width: int, results: Sequence[Result]
+) -> ObservedRows:
+    """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
+    now = replace(schema, answers=(results[0].check().values[0][0],))
+    return told if now.user_objects == schema.user_objects else _repeated_rows(width, results)
 
 
 def read_plain_in(
