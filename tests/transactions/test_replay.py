@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
+from unittest import mock
 
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
+from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from tests.plain_http import send_once
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
@@ -19,6 +22,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarn
 
 UNCHECKED = "pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS"
 BALANCE = "SELECT n FROM account WHERE id = ?"
+WITHDRAW = "UPDATE account SET n = n - 20 WHERE id = ?"
 TRANSFER = "UPDATE account SET n = n + iif(id = 1, -30, 30) WHERE id IN (1, 2)"
 
 
@@ -255,3 +259,44 @@ def test_read_committed_gives_no_rowid_twice(
     other.execute("INSERT INTO tag VALUES ('theirs')")
     with pytest.raises(SerializationError):
         client.commit()
+
+
+def test_a_slow_increment_is_not_run_again(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(UNCHECKED, 0)
+    one.execute(WITHDRAW, (1,))
+    other.execute(WITHDRAW, (1,))
+    with mock.patch.object(Sandbox, "run", side_effect=AssertionError):
+        one.commit()
+    assert query(other, BALANCE, 1) == [(10,)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["DELETE FROM account", "UPDATE account SET note = -id", "UPDATE account SET n = 30"],
+    ids=["row", "unique value", "check"],
+)
+def test_a_slow_increment_notices_other_programs(
+    one: Connection,
+    other: Connection,
+    server: RunningServer,
+    monkeypatch: pytest.MonkeyPatch,
+    change: str,
+) -> None:
+    monkeypatch.setattr(UNCHECKED, 0)
+    other.executescript("UPDATE account SET note = id; CREATE UNIQUE INDEX notes ON account (note)")
+    one.execute(WITHDRAW, (1,))
+    assert one.execute("UPDATE account SET n = n - 20 WHERE note = 1").rowcount == 1
+    send_once(server.url, "POST", "/db/execute", json.dumps([change]).encode())
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
+    one.execute(WITHDRAW, (1,))
+    other.execute(WITHDRAW, (1,))
+    with mock.patch.object(Workspace, "refetch", side_effect=AssertionError):
+        one.execute(WITHDRAW, (2,))
+    assert query(one, BALANCE, 1) == [(10,)]
+    one.commit()

@@ -126,6 +126,11 @@ class Layout:
         column = self.table.column(name)
         return column is not None and column.affinity == "TEXT"
 
+    def key_values(self, row: Row) -> Row:
+        """Return the identity of a row, and its values in all `keys`."""
+        unique = [row[self.columns.index(name)] for key in self.keys for name in key]
+        return *self.identity(row), *unique
+
     def covers_of(self, row: Row) -> Iterator[Cover]:
         """Yield the covers whose only row this is."""
         for key in self.keys:

@@ -501,14 +501,14 @@ class Sandbox:
     def _without_actions(self, layout: Layout, *, needs_parents: bool = True) -> Iterator[None]:
         """Turn off the table's triggers and foreign keys. SQLite then has to compile all statements again."""
         options = []
-        if layout.table.triggers:
-            options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
         if (
             needs_parents
             and self._enforces_foreign_keys
             and not all(key.is_deferred for key in layout.table.foreign_keys)
         ):
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
+        if options or layout.table.triggers:  # hooks do no harm, but take long to compile
+            options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
         try:
             for option in options:
                 self._sqlite.config(option, 0)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import starmap
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeVar
 
 from pyrqlite._engine.schema import current_schema
@@ -132,6 +133,7 @@ class Workspace:
         self._watched: defaultdict[str, set[Region]] = defaultdict(set)
         self._oldest: dict[str, int] = {}
         self._sources: defaultdict[str, set[str]] = defaultdict(set)
+        self._shown: set[str] = set()  # the tables on whose values a result has ever rested
         # The tables in which a trigger, a cascade or REPLACE has kept or made rows because of what it has read.
         self._with_uncertain_keys: set[str] = set()
         self._follow(history)
@@ -227,7 +229,7 @@ class Workspace:
         attempt = yield from self._run_with_fetches(run)
         if self._has_old_seed and (run.plan.shows is Shows.ROWS or attempt.error is not None):
             yield from self._fetch(())
-        if self._is_outdated(self._shown_tables(run, attempt)) or self._may_be_lag(run, attempt):
+        if self._is_outdated(run, attempt) or self._may_be_lag(run, attempt):
             # Else one statement would see two times: a sum with money that was moved in between.
             yield from self.refresh()
             attempt = yield from self._run_with_fetches(run)
@@ -335,8 +337,8 @@ class Workspace:
             if self._sandbox is None:
                 self._sandbox = take_sandbox(self.schema, self._encoding)
             if self._applied is None:
-                self._sandbox.reset()
-                self._applied, self._loading = 0, None
+                self._rewind()
+            assert self._applied is not None
             if (place := self._applied) == len(self._journal):
                 return
             entry = self._journal[place]
@@ -353,6 +355,11 @@ class Workspace:
                     raise self._conflict(entry) from None
                 changed = entry.changed or {each.name: None for each in entry.plan.written}
                 self._journal[place] = _Stale(changed, entry)
+
+    def _rewind(self) -> None:
+        if self._sandbox is not None:
+            self._sandbox.reset()
+        self._applied, self._loading = 0, None
 
     def _apply(self, sandbox: Sandbox, entry: _Entry) -> None:
         self._work += _WORK_OF_STATEMENT
@@ -433,14 +440,22 @@ class Workspace:
     def _show(self, observation: Observation, tables: Iterable[str]) -> None:
         times: dict[Region, int] = {}
         for table in tables:
+            self._shown.add(table)
             for cover in self._unshown.pop(table, ()):
                 time = self._fetched[cover].time
                 for region in self._regions[cover]:
                     times[region] = min(time, times.get(region, time))
         self._history.observe_locally(observation, times)
 
-    def _is_outdated(self, tables: Iterable[str]) -> bool:
-        outdated = self._history.read_set.outdated
+    def _is_outdated(self, run: Run, attempt: Attempt) -> bool:
+        """Return whether others are known to have changed rows that a result may show."""
+        if not (outdated := self._history.read_set.outdated):
+            return False
+        if len(run.rows) == 1 and run.plan.changed and self._existence(run, attempt):
+            cover = run.plan.changed.only_cover(run.rows[0])
+            if cover in self._fetched and self._fetched[cover].rows:
+                return not outdated.isdisjoint(self._regions[cover])
+        tables = self._shown_tables(run, attempt)
         return any(not outdated.isdisjoint(self._watched.get(table, ())) for table in tables)
 
     # Savepoints, by their depth from 0
@@ -599,8 +614,24 @@ class Workspace:
             self._applied = applied
         if self._applied is None:
             self._unshown.clear()
-        yield from self._catch_up()
+        if self._applied is None and applied == len(self._journal) and self._shows_same(old):
+            self._rewind()  # the journal runs only if another statement follows
+        else:
+            yield from self._catch_up()
         self._history.renew_local_observations(time)
+
+    def _shows_same(self, old: Mapping[Cover, Fetched]) -> bool:
+        """Return whether covers differ only in values that no result rests on, as after increments."""
+        if self._savepoints:  # ROLLBACK TO would let the success of a write rest on them
+            return False
+
+        def visible(cover: Cover, fetched: Fetched) -> tuple[Row, ...]:
+            if cover.table in self._shown:
+                return tuple(fetched.rows)
+            return tuple(map(self._layouts[cover.table].key_values, fetched.rows))
+
+        before = Digest.of([*starmap(visible, old.items())], is_ordered=True)
+        return before.matches([*starmap(visible, self._fetched.items())])
 
 
 def _retried(entry: _Entry) -> Sequence[_Entry]:
