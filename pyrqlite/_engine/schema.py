@@ -78,6 +78,17 @@ def note_schema_change(session: Session) -> Flow[None]:
             yield from current_schema(session)
 
 
+def check_version(session: Session, clock: Result) -> None:
+    """Let the cached schema expire if the leader has another version of it."""
+    cache = session.database.schema_cache
+    if (
+        clock.error is None
+        and cache.schema is not None
+        and clock.values[0][1] != cache.schema.version
+    ):
+        cache.expire()
+
+
 def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
     """Return what a write has to assert if it was planned with these tables and views of a schema."""
     return None if schema is None or not names else fingerprint(schema, names)

@@ -16,6 +16,7 @@ from typing import Any
 from pyrqlite._engine.dry_run import DryRun
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows, send_read
+from pyrqlite._engine.schema import check_version
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
@@ -24,7 +25,6 @@ from pyrqlite._engine.transaction.steps import Observation, ObservedRows
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import read_locally
 from pyrqlite._engine.transaction.workspace.fetch import IN_PASSING, fetch_item, fetched_rows
-from pyrqlite._engine.transaction.workspace.workspace import check_version
 from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
 from pyrqlite._plan.packed_read import unpack_columns
 from pyrqlite._plan.plan import ReadPlan

@@ -15,7 +15,8 @@ from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, Write
 from pyrqlite._engine.transaction.total_changes import needs_count
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.workspace.workspace import Run, Workspace
+from pyrqlite._engine.transaction.workspace.journal import Run
+from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.access import DEFINITION, Access, FindAccess
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.workspace.covers import NeedsServer

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from itertools import starmap
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from pyrqlite._engine.schema import current_schema
+from pyrqlite._engine.schema import check_version, current_schema
 from pyrqlite._engine.session import CallOptions, Session, send_query
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
@@ -25,12 +25,20 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     scale_for,
     unpack_covers,
 )
+from pyrqlite._engine.transaction.workspace.journal import (
+    WORK_BEFORE_PAUSE,
+    Entry,
+    Run,
+    SavepointEntry,
+    Stale,
+    retried,
+)
 from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
 from pyrqlite._engine.transaction.workspace.seeds import Fetched
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.workspace.families import Family, families_of
-from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, layouts_of
+from pyrqlite._plan.workspace.plan import Shows, layouts_of
 from pyrqlite._plan.workspace.regions import existence_of, regions_of
 from pyrqlite._plan.workspace.writes import redefined_table
 from pyrqlite._protocol.messages import Item, Result
@@ -40,51 +48,14 @@ from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import OperationalError, SerializationError
 
 if TYPE_CHECKING:
-    from pyrqlite._engine.transaction.workspace.sandbox import Attempt, ClockReadings, Sandbox
+    from pyrqlite._engine.transaction.workspace.sandbox import Attempt, Sandbox
 
 T = TypeVar("T")
 
 # Each level of a join, of triggers or of a cascade is a request.
 _MOST_ROUNDS = 8
 _MOST_COVERS = 5000  # in one request
-# After so many rows or statements, other tasks get their turn.
-_WORK_BEFORE_PAUSE = 1000
-_WORK_OF_STATEMENT = 5  # it takes as long as so many rows
-
-
-@dataclass(slots=True, eq=False)
-class Run:
-    """A statement in the journal."""
-
-    plan: WorkspacePlan
-    rows: Sequence[Row]
-    # It gets the regions of what the statement shows. None for a read that the workspace does not validate.
-    observation: Observation | None
-    reserved: range = range(0)
-    # None before its first run.
-    told: Digest | None = None
-    # ROLLBACK TO has undone it, so the commit would not notice if it failed now.
-    is_undone: bool = False
-    # The tables that its last run has looked at.
-    tables: frozenset[str] = frozenset()
-    # If a dry run has given its result: what is stale unless it can run here after all.
-    changed: Mapping[str, frozenset[str] | None] | None = None
-    readings: ClockReadings = field(default_factory=dict)
-
-
-class _Stale(NamedTuple):
-    """A write that only the server has run."""
-
-    tables: Mapping[str, frozenset[str] | None]
-    run: Run | None = None  # with which it is tried again when the limits grow
-
-
-class _Savepoint(NamedTuple):
-    verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
-    depth: int
-
-
-_Entry = Run | _Stale | _Savepoint | Statement  # the last is DDL
+_WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
 
 
 class _Missing(Exception):
@@ -106,15 +77,14 @@ class Workspace:
         self._fetched: dict[Cover, Fetched] = {}
         self._regions: dict[Cover, set[Region]] = {}
         self._refused: dict[Cover, str] = {}  # with the reason
-        self._journal: list[_Entry] = []
+        self._journal: list[Entry] = []
         self._savepoints: list[int] = []  # for each one, the length of the journal after it
         self._sandbox: Sandbox | None = None
         # So many entries of the journal are in the sandbox; None if it has anything else.
         self._applied: int | None = 0
         self._work = 0
-        self._loading: tuple[Run, Cover] | None = (
-            None  # a pause has come in the middle of this cover
-        )
+        # A pause has come in the middle of this cover.
+        self._loading: tuple[Run, Cover] | None = None
         self._scale = 1  # of the limits for fetches
         self._retries: dict[Write, Run] = {}  # for the write that is in a dry run
         # The tables that were ever dropped, altered, or written by the server alone.
@@ -219,9 +189,8 @@ class Workspace:
         where such a read would; else at the leader.
         """
         self._work += _WORK_OF_STATEMENT
-        if (
-            self._work > _WORK_BEFORE_PAUSE
-        ):  # else a loop that needs no server could not be cancelled
+        # Else a loop that needs no server could not be cancelled.
+        if self._work > WORK_BEFORE_PAUSE:
             yield from self._wait_for(())
         self._read_options = read_options
         if is_current and (self._fetched or run.observation is None):
@@ -263,7 +232,7 @@ class Workspace:
             self._disturbed.add(redefined_table(write.definition.tree))
         else:
             changed = write.changed()
-            self._journal.append(_Stale(changed, self._retries.pop(write, None)))
+            self._journal.append(Stale(changed, self._retries.pop(write, None)))
             self._disturbed.update(changed)
 
     def keep_for_retry(self, write: Write, run: Run) -> None:
@@ -275,9 +244,9 @@ class Workspace:
         if (scale := scale_for(cost)) == self._scale:
             return
         self._scale, self._refused = scale, {}
-        if not any(isinstance(each, _Stale) and each.run for each in self._journal):
+        if not any(isinstance(each, Stale) and each.run for each in self._journal):
             return
-        groups = [_retried(each) for each in self._journal]
+        groups = [retried(each) for each in self._journal]
         self._applied = None
         self._savepoints = [sum(map(len, groups[:length])) for length in self._savepoints]
         self._journal = [entry for group in groups for entry in group]
@@ -315,7 +284,7 @@ class Workspace:
         return attempt
 
     def _load(self, sandbox: Sandbox, run: Run, cover: Cover) -> None:
-        if self._work > _WORK_BEFORE_PAUSE:
+        if self._work > WORK_BEFORE_PAUSE:
             raise _Missing
         rows = self._fetched[cover].rows
         self._loading = None if sandbox.load(cover, rows) else (run, cover)
@@ -354,16 +323,16 @@ class Workspace:
                 if entry.told is not None:  # it could run before others changed its rows
                     raise self._conflict(entry) from None
                 changed = entry.changed or {each.name: None for each in entry.plan.written}
-                self._journal[place] = _Stale(changed, entry)
+                self._journal[place] = Stale(changed, entry)
 
     def _rewind(self) -> None:
         if self._sandbox is not None:
             self._sandbox.reset()
         self._applied, self._loading = 0, None
 
-    def _apply(self, sandbox: Sandbox, entry: _Entry) -> None:
+    def _apply(self, sandbox: Sandbox, entry: Entry) -> None:
         self._work += _WORK_OF_STATEMENT
-        if self._work > _WORK_BEFORE_PAUSE:
+        if self._work > WORK_BEFORE_PAUSE:
             raise _Missing
         if isinstance(entry, Run):
             applied, attempt = self._applied, self._attempt(entry)
@@ -377,13 +346,13 @@ class Workspace:
         match entry:
             case Statement():
                 self._define(sandbox, entry, is_accepted=True)
-            case _Stale(tables):
+            case Stale(tables):
                 sandbox.mark_stale(tables)
-            case _Savepoint("SAVEPOINT"):
+            case SavepointEntry("SAVEPOINT"):
                 sandbox.savepoint()
-            case _Savepoint("RELEASE", depth):
+            case SavepointEntry("RELEASE", depth):
                 sandbox.release(depth)
-            case _Savepoint("ROLLBACK TO", depth):
+            case SavepointEntry("ROLLBACK TO", depth):
                 sandbox.rollback_to(depth)
 
     def _note(self, run: Run, attempt: Attempt) -> None:
@@ -462,12 +431,12 @@ class Workspace:
 
     def savepoint(self) -> None:
         """Set a savepoint."""
-        self._journal.append(_Savepoint("SAVEPOINT", len(self._savepoints)))
+        self._journal.append(SavepointEntry("SAVEPOINT", len(self._savepoints)))
         self._savepoints.append(len(self._journal))
 
     def release(self, depth: int) -> None:
         """Remove a savepoint and those after it."""
-        self._journal.append(_Savepoint("RELEASE", depth))
+        self._journal.append(SavepointEntry("RELEASE", depth))
         del self._savepoints[depth:]
 
     def rollback_to(self, depth: int) -> None:
@@ -481,7 +450,7 @@ class Workspace:
             if isinstance(entry, Run) and entry.observation and entry.plan.target:
                 entry.is_undone = True
                 self._show(entry.observation, self._with_sources(entry.tables))
-        self._journal.append(_Savepoint("ROLLBACK TO", depth))
+        self._journal.append(SavepointEntry("ROLLBACK TO", depth))
         self._savepoints[depth] = len(self._journal)
 
     def _forget_from(self, start: int, depth: int) -> None:
@@ -634,27 +603,5 @@ class Workspace:
         return before.matches([*starmap(visible, self._fetched.items())])
 
 
-def _retried(entry: _Entry) -> Sequence[_Entry]:
-    """Return the runs for a write that has had a dry run. A large `executemany` becomes several."""
-    if not isinstance(entry, _Stale) or (run := entry.run) is None:
-        return [entry]
-    parts = (
-        run.rows[start : start + _WORK_BEFORE_PAUSE]
-        for start in range(0, len(run.rows), _WORK_BEFORE_PAUSE)
-    )
-    return [replace(run, rows=rows, changed=entry.tables) for rows in parts]
-
-
 def _digest(fetched: Mapping[Cover, Fetched]) -> Digest:
     return Digest.of([tuple(each.rows) for each in fetched.values()], is_ordered=True)
-
-
-def check_version(session: Session, clock: Result) -> None:
-    """Let the cached schema expire if the leader has another version of it."""
-    cache = session.database.schema_cache
-    if (
-        clock.error is None
-        and cache.schema is not None
-        and clock.values[0][1] != cache.schema.version
-    ):
-        cache.expire()
