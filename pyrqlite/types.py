@@ -136,9 +136,8 @@ def adapt(value: object) -> Value:
 def _plain(value: Value) -> Value:
     """Subclasses of the basic types (bool, enums, numpy's float64) as those types themselves."""
     if isinstance(value, str):
-        return (
-            value if type(value) is str else str.__str__(value)
-        )  # an enum's own __str__ is its name
+        # An enum's own __str__ is its name.
+        return value if type(value) is str else str.__str__(value)
     if isinstance(value, bytes):
         return value if type(value) is bytes else bytes(value)
     if isinstance(value, float):

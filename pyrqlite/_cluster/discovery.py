@@ -164,9 +164,8 @@ class Probe:
         if self.leader is not None:
             agreed = len(self._cluster) * 2 > len(self.statuses)
             return complete or (agreed and len(results) * 2 > self._asked)
-        return (
-            complete and not self.followers
-        )  # a leader that they have heard from is still missing
+        # A leader that they have heard from is still missing.
+        return complete and not self.followers
 
     def peers_of(self, node: Node) -> dict[Node, NodeStatus]:
         """Return the statuses of the nodes that are in one cluster with this one."""

@@ -127,9 +127,8 @@ def classify_response(
     if response.status in (500, 503) and text == "leader not found":
         failure = Failure.LEADERLESS
     elif response.status == 503 and not response.headers.get("x-rqlite-version", ""):
-        failure = (
-            Failure.GATEWAY
-        )  # some gateways return it if they have lost a node that had the request
+        # Some gateways return it if they have lost a node that had the request.
+        failure = Failure.GATEWAY
     return FailedAttempt(failure, f"{response.status} {text}".strip(), response)
 
 

@@ -72,9 +72,8 @@ def note_schema_change(session: Session) -> Flow[None]:
     """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
     session.database.expire_schema()
     if session.database.clock.has_tracking:
-        with suppress(
-            OperationalError
-        ):  # the DDL is applied, and must not look as if it had failed
+        # The DDL is applied, and must not look as if it had failed.
+        with suppress(OperationalError):
             yield from current_schema(session)
 
 

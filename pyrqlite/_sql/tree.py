@@ -14,6 +14,9 @@ from typing import ClassVar, TypeVar, dataclass_transform
 
 N = TypeVar("N", bound="Node")
 
+# The functions that are called without parentheses.
+CLOCK_KEYWORDS = ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
+
 
 class Node:
     """A part of a statement: `text[start:stop]`, without the blanks and comments around it."""

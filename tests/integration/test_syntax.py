@@ -122,7 +122,8 @@ def test_returning(pair: list[Any], begin: str) -> None:
         "DELETE FROM t WHERE 0 RETURNING *",
     ]
     compare(pair, [*TABLE, begin, *writes])
-    pair[1].commit()
+    for connection in pair:
+        connection.commit()
     compare(pair, ["SELECT * FROM t"])
 
 
@@ -148,7 +149,8 @@ def test_server_rewrites_nothing(pair: list[Any], begin: str, first: str) -> Non
         "SELECT sql FROM sqlite_master WHERE name IN ('u', 'v', 'w') ORDER BY name",
     ]
     compare(pair, [*TABLE, begin, first, *statements, *reads])
-    pair[1].commit()
+    for connection in pair:
+        connection.commit()
     compare(pair, reads)
 
 

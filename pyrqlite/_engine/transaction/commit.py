@@ -75,9 +75,8 @@ class Commit:
         results = yield from self._apply_and_unlock()
         if self._history.changes_schema:
             yield from note_schema_change(self._session)
-        _compare_counts(
-            self._history, results
-        )  # last, since a filter may make its warning an error
+        # Last, since a filter may make its warning an error.
+        _compare_counts(self._history, results)
 
     def _unversioned_reads(self) -> list[Observation]:
         """Return the reads that may be stale although no version says so, which would be a lost update."""

@@ -151,9 +151,8 @@ class Observation:
         if self.access.keys is not None and not self.is_wide:
             before, self.keys = self.reads, results[0].check().values
             if not self.skipped.isdisjoint(self.reads - before):
-                raise conflict(
-                    self.statement, self.reads
-                )  # now it meets a row that the transaction has changed
+                # Now it meets a row that the transaction has changed.
+                raise conflict(self.statement, self.reads)
 
     def check(self, results: Sequence[Result]) -> None:
         """Raise SerializationError if the results of `items` differ."""

@@ -47,9 +47,8 @@ class Status(enum.Enum):
     ACTIVE = enum.auto()
     FAILED = enum.auto()  # statements raise until it is rolled back
     COMMITTING = enum.auto()
-    REFUSED = (
-        enum.auto()
-    )  # its commit met a conflict, and fails again; any other statement begins anew
+    # Its commit met a conflict, and fails again; any other statement begins anew.
+    REFUSED = enum.auto()
     ENDED = enum.auto()
 
 

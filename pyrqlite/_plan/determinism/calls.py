@@ -15,7 +15,6 @@ from pyrqlite._sql.functions import (
     sources_of,
     times_of,
 )
-from pyrqlite._sql.grammar.expressions import CLOCK_KEYWORDS
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -37,7 +36,7 @@ class Calls:
     @property
     def lasts_a_second(self) -> bool:
         """Whether their constants are the same for a second, so that the text with them comes back."""
-        return all(call.function.upper() in CLOCK_KEYWORDS for call in self.all)
+        return all(call.function.upper() in tree.CLOCK_KEYWORDS for call in self.all)
 
 
 _NONE = Calls()

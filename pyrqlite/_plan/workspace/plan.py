@@ -262,9 +262,8 @@ class Seed(NamedTuple):
     """What the rows of a plain query of one table can give to the workspace."""
 
     scan: Scan
-    row: (
-        Sequence[int] | None
-    )  # where its result has the columns of the layout; None if it lacks one
+    # Where its result has the columns of the layout; None if it lacks one.
+    row: Sequence[int] | None
     key: Sequence[int] | None  # the same for the first key of the table
     is_only_by_key: bool  # without a row, it shows that there is none with this key
     # Where a fetched row has the columns of its result, if the query does no more than show these.

@@ -9,7 +9,6 @@ from pyrqlite._sql.grammar.reader import Reader
 from pyrqlite._sql.tokens import TokenKind, unquote
 
 QUERY_START = ("SELECT", "VALUES", "WITH")
-CLOCK_KEYWORDS = ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
 
 # The operators that follow an operand, the weakest first. NOT is that of NOT IN and its like.
 _LEVELS = (
@@ -86,7 +85,9 @@ class ExpressionRules(Reader, ABC):
             return value
         if self.peek() == "(":
             return self._list_or_subquery()
-        word = self.accept("NOT", "-", "+", "~", "EXISTS", "CASE", "CAST", "RAISE", *CLOCK_KEYWORDS)
+        word = self.accept(
+            "NOT", "-", "+", "~", "EXISTS", "CASE", "CAST", "RAISE", *tree.CLOCK_KEYWORDS
+        )
         if word:
             return self._operand_after(word)
         return self._call() if self.peek(1) == "(" else self._reference()

@@ -56,15 +56,13 @@ class Attempt:
     rowid: int | None = None  # of the last row that it has inserted, if that is a column
     has_implicit_rowid: bool = False  # if it is not: the commit makes it
     error: apsw.ConstraintError | None = None
-    read: set[str] = field(
-        default_factory=set
-    )  # tables whose rows may be in what it shows or writes
+    # Tables whose rows may be in what it shows or writes.
+    read: set[str] = field(default_factory=set)
     checked: set[str] = field(default_factory=set)  # tables that could only make it fail
     refusal: str = ""  # why the server has to run it
     with_automatic_keys: set[str] = field(default_factory=set)  # tables in which SQLite made a key
-    new_rowids: list[tuple[str, int]] = field(
-        default_factory=list
-    )  # implicit ones, with their tables
+    # Implicit ones, with their tables.
+    new_rowids: list[tuple[str, int]] = field(default_factory=list)
     ticks: int = 0
     shows_next_key: bool = False  # a new rowid of its target follows from the other rows
 
@@ -266,9 +264,8 @@ class Sandbox:
         self._attempt = attempt
         try:
             for values in rows:
-                if (
-                    attempt.count and plan.has_links
-                ):  # an earlier run may have changed where they lead
+                # An earlier run may have changed where they lead.
+                if attempt.count and plan.has_links:
                     self._look(attempt, plan.scans, values, attempt.read)
                 try:
                     attempt.rows += cursor.execute(plan.text, tuple(values))
