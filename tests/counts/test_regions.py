@@ -50,6 +50,8 @@ def test_a_checkout(
 ) -> None:
     monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", math.inf)
     monkeypatch.setattr(node_file, "_MOST_SECONDS", math.inf)
+    monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(local_read, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(local_read, "_SECONDS", 60.0)
     catalog.create(url, "article", 10)
 

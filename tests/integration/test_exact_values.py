@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from pyrqlite._protocol.capabilities import Capabilities
 from rqlite_embedded import EmbeddedServer
 from tests.integration.conftest import Connect
 from tests.servers import RunningServer
@@ -26,12 +27,16 @@ VALUES = [
 
 @pytest.fixture(params=["as it is", "taken for old"])
 def connection(
-    request: pytest.FixtureRequest, server: RunningServer, connect: Connect
+    request: pytest.FixtureRequest,
+    server: RunningServer,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Connection:
     """New servers get the forms for old ones too, during an upgrade."""
     made = connect(server.url)
     if request.param == "taken for old":
-        made.session.database.capabilities.note_header("v9.4.5")
+        # Other connections of the process share the database, also those of later tests.
+        monkeypatch.setattr(made.session.database, "capabilities", Capabilities((9, 4, 5)))
     return made
 
 

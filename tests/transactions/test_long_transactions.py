@@ -15,6 +15,7 @@ import pytest
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
 from pyrqlite._engine.transaction.workspace.fetch import unpack_covers
 from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
+from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.workspace.covers import Cover
 from pyrqlite._protocol.messages import Result
 from tests.rqlited import NodeOptions, running_node
@@ -210,10 +211,16 @@ def test_results_after_ddl_are_validated(one: Connection, other: Connection, sql
         one.commit()
 
 
+@pytest.mark.parametrize("has_old_server", [False, True])
 @pytest.mark.parametrize("table", ["old", "counted"])
 def test_upserts_get_the_keys_of_sqlite(
-    connect: Connect, oracle: sqlite3.Connection, table: str
+    connect: Connect,
+    oracle: sqlite3.Connection,
+    table: str,
+    has_old_server: bool,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr(Workspace, "has_old_server", has_old_server)
     one = connect(autocommit=None, isolation_level="DEFERRED")
     carried = counting(one)
     for n in range(6):
