@@ -25,7 +25,6 @@ from pyrqlite import (
     UnreachableError,
     aio,
 )
-from pyrqlite.admin._backups import BackupFormat
 from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size
 from tests.integration.conftest import Connect
 from tests.rqlited import RqlitedCluster, RqlitedNode, wait_until
@@ -492,17 +491,16 @@ class TestClusters:
         copy.close()
         assert summary(connection) == before
         # A follower that hands its leader's copy on ends it in good order: only the bytes tell.
-        form = BackupFormat()
         check = SqliteCheck()
-        check.feed(forwarded(cluster.followers()[0], cluster.leader(), form))
+        check.feed(forwarded(cluster.followers()[0], cluster.leader()))
         with pytest.raises(OperationalError, match="not complete"):
             check_complete(check)
 
 
-def forwarded(follower: RqlitedNode, leader: RqlitedNode, form: BackupFormat) -> bytes:
+def forwarded(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
     """What a client gets by a follower whose leader is killed meanwhile."""
     client = http.client.HTTPConnection(follower.http_address, timeout=30)
-    client.request("GET", form.request().target)
+    client.request("GET", "/db/backup")  # the driver would ask for a redirect
     response = client.getresponse()
     assert response.status == 200
     data = response.read(10_000)
