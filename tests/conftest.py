@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from pyrqlite._engine.database import _databases
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.properties import SCALE
@@ -183,6 +184,10 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
     fresh(running.url)
+    # A connection that an earlier test has left open keeps what the process knows of the old tables.
+    for database in _databases.values():
+        database.expire_schema()
+        database.created_tables.clear()
     return RunningServer(request.param, running.url)
 
 

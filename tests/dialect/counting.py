@@ -27,7 +27,8 @@ def requests(engine: Engine) -> Iterator[list[str]]:
     send, sent = transport.send, []
 
     def note(node: Any, request: Any) -> Any:
-        sent.append(request.target)
+        if request.path.startswith("/db/"):  # discovery comes when it is due
+            sent.append(request.target)
         return send(node, request)
 
     transport.send = note

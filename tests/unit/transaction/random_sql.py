@@ -59,7 +59,8 @@ class Database:
     """A database with the driver's version table."""
 
     def __init__(self, *definitions: str) -> None:
-        self.connection = sqlite3.connect(":memory:", isolation_level=None)
+        # The garbage collector may close it in any thread.
+        self.connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
         weakref.finalize(self, self.connection.close)
         self.connection.execute(create(VERSIONS))
         self.connection.execute(create(ROW_KEYS))
