@@ -262,6 +262,10 @@ class Connection(BaseConnection[R]):
             except Error:
                 self.rollback()
                 raise
+            except KeyboardInterrupt:
+                with self._lock:
+                    rollback(self.session)  # without waiting for the server
+                raise
         else:
             self.rollback()
 

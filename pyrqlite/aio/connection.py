@@ -299,6 +299,10 @@ class AsyncConnection(BaseConnection[R]):
             except Error:
                 await self.rollback()
                 raise
+            except (asyncio.CancelledError, KeyboardInterrupt):
+                if not self.closed:  # another task may have closed it meanwhile
+                    self.forget_transaction()
+                raise
         else:
             await self.rollback()
 

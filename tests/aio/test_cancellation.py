@@ -108,6 +108,11 @@ async def stored(url: str) -> Rows:
         return (await other.execute(ALL, level="strong")).fetchall()
 
 
+async def renumbered(url: str) -> Rows:
+    """The rows without gaps in their keys: a key that an earlier attempt has reserved is not used again."""
+    return [(key, n) for key, (_, n) in enumerate(await stored(url), 1)]
+
+
 async def reset(url: str) -> None:
     async with aio.connect(url, autocommit=True) as other:
         await other.executescript("DELETE FROM t WHERE id > 1; UPDATE t SET n = 0")
@@ -120,7 +125,7 @@ async def judge(
     assert not connection.in_transaction
     said = await told(connection)
     assert await told(connection) is None, "it is said once"
-    found = await stored(url)
+    found = await renumbered(url)
     if not cancelled:
         assert (said, found) == (None, work.after)
     elif said is None:
@@ -133,7 +138,7 @@ async def judge(
     await connection.rollback()
     await reset(url)
     await work.run(connection)
-    assert await stored(url) == work.after
+    assert await renumbered(url) == work.after
     await reset(url)
 
 

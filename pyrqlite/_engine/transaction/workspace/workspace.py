@@ -301,7 +301,7 @@ class Workspace:
         while True:
             if self._is_closed:
                 raise OperationalError(
-                    "the transaction was rolled back, by another task, while this statement ran"
+                    "the transaction was rolled back, by another task, while this statement ran: it has no effect"
                 )
             if self._sandbox is None:
                 self._sandbox = take_sandbox(self.schema, self._encoding)
