@@ -622,6 +622,7 @@ reading.execute("SELECT * FROM u").fetchall()
 child = os.fork()
 if child == 0:
     refused = [refusal(lambda: connection.execute("SELECT 1")), refusal(connection.commit)]
+    connection.rollback()
     connection.execute("INSERT INTO plain(x) VALUES (2)")
     connection.commit()
     reading.execute("INSERT INTO plain(x) VALUES (3)")
