@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import pytest
+import tenacity
 
 from pyrqlite import Connection, OperationalError
 from pyrqlite._cluster.cluster import Cluster
@@ -102,7 +103,8 @@ class TestRedirects:
             for n in range(length)
         ]
         urls += [f"http://{each.address}/" for each in liars]
-        connection = connect(urls[0], deadline=1.0)
+        # A deadline might end during a request, whose outcome is unknown then.
+        connection = connect(urls[0], retry=tenacity.Retrying(stop=tenacity.stop_after_attempt(5)))
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
         assert sum(len(each.asked) for each in liars) < 200
