@@ -19,7 +19,7 @@ from filelock import lock_descriptor
 
 from .execution import Call
 from .functions import hide_functions
-from .plans import Plan, is_explain
+from .plans import Plans, is_explain
 from .session import PrepareError, Session
 from .writer import Writer
 
@@ -80,7 +80,7 @@ class Database:
         self._epoch = 0
         self._checkpointed = 0
         self._generation = 0
-        self._reader_plans: dict[str, Plan] = {}
+        self._reader_plans = Plans()
         self._closed = False
         try:
             self.writer = Writer(self._open_writer, self.next_index, self.schema_changed)
@@ -158,7 +158,7 @@ class Database:
         """Whether readers can run the text; ``explains``: EXPLAIN of a write counts as a read."""
         if explains and is_explain(sql):
             return True
-        plan = self._reader_plans.get(sql)
+        plan = self._reader_plans.slot(sql).plan
         if plan is None:
             try:
                 with self.reader() as session:
@@ -210,7 +210,7 @@ class Database:
         connection.set_busy_timeout(5_000)
         connection.execute(f"PRAGMA synchronous={self.fsync}")
         connection.execute("PRAGMA journal_mode=WAL").fetchall()
-        return self._session(connection, {})
+        return self._session(connection, Plans())
 
     def _open_reader(self) -> Session:
         connection = apsw.Connection(self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=0)
@@ -219,7 +219,7 @@ class Database:
         connection.execute("PRAGMA synchronous=OFF")  # what clients expect to see
         return self._session(connection, self._reader_plans)
 
-    def _session(self, connection: apsw.Connection, plans: dict[str, Plan]) -> Session:
+    def _session(self, connection: apsw.Connection, plans: Plans) -> Session:
         _configure(connection, self.fk, self.extensions)
         if self._size_limit != inf:
             # A value is copied several times on its way.

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import lru_cache
 from typing import NamedTuple
 
 import apsw
@@ -11,7 +13,7 @@ import apsw
 from .body import Statement
 from .values import Value
 
-CACHEABLE = 8192  # characters; longer texts are hardly ever sent twice
+_CACHEABLE = 8192  # characters; longer texts are hardly ever sent twice
 _BLANKS = " \t\n\v\f\r\x85\xa0"
 _KEYWORD = re.compile(r"(?:\s|;|--[^\n]*(?:\n|$)|/\*.*?(?:\*/|$))*([A-Za-z]*)", re.DOTALL)
 _LONGEST_START = 10_000  # a regular expression stops all threads
@@ -34,6 +36,25 @@ class Plan(NamedTuple):
     empty: bool
     data_only: bool
     returning: bool
+
+
+@dataclass(slots=True)
+class Slot:
+    """The place for the plan of one text. Any session may fill it."""
+
+    plan: Plan | None = None
+
+
+class Plans:
+    """The plans of the texts that were used last."""
+
+    def __init__(self) -> None:
+        self._slot = lru_cache(512)(lambda sql: Slot())
+        self.clear = self._slot.cache_clear
+
+    def slot(self, sql: str) -> Slot:
+        """The slot of a text; that of a long one is not kept."""
+        return self._slot(sql) if len(sql) <= _CACHEABLE else Slot()
 
 
 def describe(text: str, cursor: apsw.Cursor) -> Plan:

@@ -18,12 +18,11 @@ import apsw
 from .authorizer import is_allowed
 from .body import Statement
 from .functions import error_text
-from .plans import CACHEABLE, Plan, bind, describe, wrap_as_blobs
+from .plans import Plan, Plans, bind, describe, wrap_as_blobs
 from .results import Change, Rows, Shape, StoredRows
 from .values import Row, Value, ValueConversionError, convert_rows
 
 _STEPS_PER_CHECK = 2_000  # between two looks at the clock; a step of SQLite takes some 20 ns
-_CACHED_PLANS = 512
 _LONG_TAIL = 1 << 16
 _IN_MEMORY = 1 << 20  # bytes of a result; the rest waits in a temporary file
 _ALL_IN_MEMORY = 1 << 22  # the same for all results of a request
@@ -56,9 +55,7 @@ class Session:
     bytes. If there is one, large results are in files.
     """
 
-    def __init__(
-        self, connection: apsw.Connection, plans: dict[str, Plan], size_limit: float = inf
-    ) -> None:
+    def __init__(self, connection: apsw.Connection, plans: Plans, size_limit: float = inf) -> None:
         self.connection = connection
         self.generation = 0  # of the schema that the connection has seen
         self.epoch = 0  # of the pool that the connection belongs to
@@ -156,8 +153,9 @@ class Session:
 
     def plan(self, sql: str) -> Plan:
         """Prepare the first statement of ``sql`` without running it. Raises StatementError, TimedOut."""
-        if (cached := self._plans.get(sql)) is not None:
-            return cached
+        slot = self._plans.slot(sql)
+        if slot.plan is not None:
+            return slot.plan
         text = sql.partition("\0")[0]
         cursor = self.connection.cursor()
         self._probing = True
@@ -173,10 +171,8 @@ class Session:
             self._probing = False
         plan = describe(text, cursor)
         cursor.close(True)
-        if plan.data_only and len(sql) <= CACHEABLE:
-            if len(self._plans) >= _CACHED_PLANS:
-                self._plans.clear()
-            self._plans[sql] = plan
+        if plan.data_only:
+            slot.plan = plan
         return plan
 
     def query(self, statement: Statement, *, qualify: bool = False) -> Rows:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from pyrqlite._forks import with_lock
@@ -73,19 +74,20 @@ class NodePool:
         self._removed: Collection[Node] = ()
         self._backoffs: dict[Node, Backoff] = {}
         self._latency: dict[Node, float] = {}
-        self._candidates: dict[RequestKind, tuple[float, Candidates]] = {}
+        # It counts what was learnt. As part of the key, it also drops candidates that a thread is still finding.
+        self._revision = 0
+        self._candidates = lru_cache(4)(lambda kind, revision: self._find_candidates(kind))
         with_lock(self)
 
     def choose(self, kind: RequestKind) -> Node:
         """Return the node to ask first."""
         if kind.led:
             return self.leader or self._ordered()[0]
-        # If something is learnt meanwhile, the pool has another dictionary by then, and this one is forgotten.
-        cache = self._candidates
-        cached = cache.get(kind)
-        if cached is None or cached[0] <= self._clock():
-            cached = cache[kind] = self._find_candidates(kind)
-        candidates = cached[1]
+        until, candidates = self._candidates(kind, self._revision)
+        if until <= self._clock():
+            with self._lock:
+                self._revision += 1
+            _, candidates = self._candidates(kind, self._revision)
         if len(candidates.nodes) == 1:
             return candidates.nodes[0]
         return self._selector.select(candidates)
@@ -124,7 +126,7 @@ class NodePool:
         """Remember which node leads."""
         with self._lock:
             self.leader, self.lost_at = node, None
-            self._candidates = {}
+            self._revision += 1
 
     def miss_leader(self) -> None:
         """Remember that a search has found no leader. If followers hear from one later, it is alive."""
@@ -153,25 +155,25 @@ class NodePool:
             since = before.since if before else now
             self._backoffs[node] = Backoff(times, since, now + seconds, timed_out)
             self._latency.pop(node, None)
-            self._candidates = {}
+            self._revision += 1
 
     def _lose_leader(self) -> None:
         self.leader, self.lost_at = None, self._clock()
-        self._candidates = {}
+        self._revision += 1
 
     def mark_alive(self, node: Node) -> None:
         """Forget the failures of `node`."""
         if node in self._backoffs:
             with self._lock:
                 self._backoffs.pop(node, None)
-                self._candidates = {}
+                self._revision += 1
 
     def add_latency(self, node: Node, seconds: float) -> None:
         """Note how long `node` took to answer. Single outliers count little."""
         with self._lock:
             before = self._latency.get(node, seconds)
             self._latency[node] = min(seconds, before * 0.7 + seconds * 0.3)
-            self._candidates = {}
+            self._revision += 1
 
     def set_members(self, members: Mapping[Node, Member], removed: Collection[Node]) -> None:
         """Take the leader's list of nodes; `removed` are the user's nodes that are not in it."""
@@ -181,7 +183,7 @@ class NodePool:
             for gone in {*self._backoffs, *self._latency} - known:
                 self._backoffs.pop(gone, None)
                 self._latency.pop(gone, None)
-            self._candidates = {}
+            self._revision += 1
 
     def set_proxy(self, node: Node, leader: Node | None) -> None:
         """Remember that `node` reaches the leader, which cannot be reached from here."""

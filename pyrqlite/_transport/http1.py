@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import NoReturn
 
 import httptools
@@ -12,7 +13,7 @@ from pyrqlite._transport.io import Headers
 
 # So many bytes may come in a row that are not part of the body.
 _MAX_OVERHEAD = 1 << 16
-_MAX_KNOWN_HEADS = 32
+_MAX_DIGITS = 20  # of a length without padding
 
 
 class InvalidResponse(Exception):
@@ -49,8 +50,6 @@ class ResponseParser:
         self._rejection: InvalidResponse | None = None
         self._overhead = 0
         self._is_between_responses = True
-        # Within a second, the heads of a node differ only in the length. Each has its status, headers and length.
-        self._known_heads: dict[bytes, tuple[int, Headers, int]] = {}
         self._reset()
 
     def _reset(self) -> None:
@@ -60,20 +59,26 @@ class ResponseParser:
 
     def feed(self, data: bytes) -> ParsedResponse | None:
         """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
-        if not self._is_between_responses:
-            return self._feed(data)
-        end = data.find(b"\r\n\r\n") + 4
-        head, length = data[:end], len(data) - end
-        if known := self._known_heads.get(head):
-            status, headers, expected = known
-            if length == expected:
-                return ParsedResponse(status, headers, data[end:], True)
-        response = self._feed(data)
-        if response is not None and response.reusable and len(response.body) == length:
-            if len(self._known_heads) == _MAX_KNOWN_HEADS:
-                self._known_heads.clear()
-            self._known_heads[head] = response.status, response.headers, length
-        return response
+        if self._is_between_responses:
+            end = data.find(b"\r\n\r\n") + 4
+            if end >= 4 and (head := self._parse_head(data[:end])):
+                status, headers, length = head
+                if len(data) - end == length:
+                    return ParsedResponse(status, headers, data[end:], True)
+        return self._feed(data)
+
+    @staticmethod
+    @lru_cache(64)  # within a second, the heads of a node differ only in the length
+    def _parse_head(head: bytes) -> tuple[int, Headers, int] | None:
+        """Return status, headers and length if a body of known length follows, and the connection stays open."""
+        alone = ResponseParser()
+        alone._feed(head)
+        length = alone._headers.get(b"content-length")
+        is_reusable = alone._parser.should_keep_alive()
+        del alone._parser  # a cycle
+        if alone._status < 200 or length is None or not is_reusable or len(length) > _MAX_DIGITS:
+            return None
+        return alone._status, _RawHeaders(alone._headers), int(length)
 
     def _feed(self, data: bytes) -> ParsedResponse | None:
         self._is_between_responses = False

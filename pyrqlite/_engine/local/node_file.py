@@ -22,6 +22,7 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -71,6 +72,14 @@ class FileRows:
     results: Sequence[Result] = ()
 
 
+@dataclass(slots=True)
+class _Verdict:
+    """Whether the file can answer a query. It is filled in under the lock, and read without it."""
+
+    is_made: bool = False
+    columns: Columns | None = None  # None if it cannot
+
+
 class NodeFile:
     """The file of a node, and the one connection of this process to it."""
 
@@ -82,8 +91,7 @@ class NodeFile:
         self.users = 0
         # How often it was opened or closed, and how many reads it has answered.
         self.generation = self.answers = 0
-        # The columns of the queries that the file can answer; None for the others.
-        self.columns: dict[str, Columns | None] = {}
+        self._verdict = lru_cache(_MOST_PLANS)(lambda text: _Verdict())
         self._slow_until: dict[str, float] = {}
         self._connection: apsw.Connection | None = None
         self._identity: tuple[int, ...] = ()
@@ -100,7 +108,7 @@ class NodeFile:
         for value in query.values:
             if type(value) is float:
                 return None  # a comparison with a TEXT column makes a text of it
-        return self.columns.get(query.original.text) or self._run(
+        return self._verdict(query.original.text).columns or self._run(
             self._find_columns, query, opens=True
         )
 
@@ -133,7 +141,7 @@ class NodeFile:
             self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).get)
             if self._seen.time < known.time or self._seen.database != known.database:
                 return None
-        if self.columns.get(query.original.text) is not columns:
+        if self._verdict(query.original.text).columns is not columns:
             return None  # another thread has opened the file again, perhaps with a new schema
         if access is None:
             return FileRows(columns, self._rows(connection, query))
@@ -230,7 +238,8 @@ class NodeFile:
         """Close the connection. The next read opens it again."""
         with self._lock:
             connection, self._connection = self._connection, None
-            self._schema, self._seen, self.columns = None, Known(0, 0), {}
+            self._schema, self._seen = None, Known(0, 0)
+            self._verdict.cache_clear()
             if connection is not None:
                 self.generation += 1
                 connection.close()
@@ -264,15 +273,13 @@ class NodeFile:
             connection.execute("COMMIT")
             self._schema = schema_from_rows(texts)
         self._check_schema(connection)  # a table or an index that was missing may be there now
-        if query.original.text in self.columns:
-            return self.columns[query.original.text]
-        if len(self.columns) >= _MOST_PLANS:
-            self.columns = {}
-        columns = plain_columns(query.original, self._schema)
-        if columns is not None and not self._uses_indexes(connection, query, self._schema):
-            columns = None
-        self.columns[query.original.text] = columns
-        return columns
+        verdict = self._verdict(query.original.text)
+        if not verdict.is_made:
+            columns = plain_columns(query.original, self._schema)
+            if columns is not None and self._uses_indexes(connection, query, self._schema):
+                verdict.columns = columns
+            verdict.is_made = True
+        return verdict.columns
 
     def _uses_indexes(self, connection: apsw.Connection, query: Query, schema: Schema) -> bool:
         """Return whether a query only reads ordinary tables, by their indexes, and calls no function."""
