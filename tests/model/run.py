@@ -47,6 +47,9 @@ class Run:
         self.operator = stack.enter_context(closing(pyrqlite.connect(urls[0], autocommit=True)))
         self.shell = Oracle("autocommit", program.fk)
         self.models = [Model(mode, program.fk, self.states, counts) for mode in program.modes]
+        # The garbage collector does not see the cycle through a function of SQLite.
+        for oracle in (self.shell, *(model.oracle for model in self.models)):
+            stack.callback(oracle.db.close)
         self.clients = [
             stack.enter_context(closing(Client(urls[number % len(urls)], mode, program)))
             for number, mode in enumerate(program.modes)
