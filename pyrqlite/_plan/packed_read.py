@@ -192,7 +192,7 @@ def _co_routine(statement: Statement, width: int) -> str:
     """Return the query in a form that SQLite runs as it is: not flattened, with no affinity of columns."""
     query, text = statement.tree, statement.text
     start = _start_of_compound(query)
-    if start is not None:
+    if start is not None and not _selects_constants(query):
         # A compound's columns have the affinity of its SELECTs, but none with a SELECT of this kind.
         empty = ",".join(["CAST(NULL AS TEXT)"] * width)
         text = f"{text[:start]}SELECT {empty} WHERE 0 UNION ALL {text[start:]}"
@@ -200,6 +200,19 @@ def _co_routine(statement: Statement, width: int) -> str:
         return text
     # Without a LIMIT, SQLite would compute a value anew for each use in its packing.
     return f"SELECT * FROM ({text}) WHERE 1 LIMIT -1"
+
+
+def _selects_constants(query: tree.Node) -> bool:
+    """Return whether all parts of a query select only literals and parameters, which have no affinity."""
+    return isinstance(query, tree.Query) and all(
+        isinstance(core, tree.Select)
+        and all(
+            isinstance(column, tree.ResultColumn)
+            and isinstance(column.value, (tree.Literal, tree.Parameter))
+            for column in core.columns
+        )
+        for core in query.cores
+    )
 
 
 def _start_of_compound(query: tree.Node) -> int | None:

@@ -108,16 +108,23 @@ def test_values_of_many_rows(connection: Connection) -> None:
         assert connection.execute(f"VALUES {text}").fetchall() == rows
 
 
-@pytest.mark.parametrize("arms", [2, 499])
+@pytest.mark.parametrize("arms", [2, 499, 500])
 def test_compound_of_many_arms(connection: Connection, arms: int) -> None:
     sql = " UNION ALL ".join(f"SELECT {number}" for number in range(arms))
     for _ in range(2):
         assert connection.execute(sql).fetchall() == [(number,) for number in range(arms)]
 
 
+@pytest.mark.parametrize("first", range(5))
+def test_compound_of_constants_keeps_their_types(connection: Connection, first: int) -> None:
+    values = ([2.0, 1, "3", b"\xff", None] * 101)[first : first + 500]
+    rows = connection.execute(" UNION ALL ".join(["SELECT ?"] * 500), values)
+    assert repr([value for (value,) in rows]) == repr(values)
+
+
 def test_compound_that_cannot_be_read_exactly(connection: Connection) -> None:
     with pytest.raises(connection.NotSupportedError, match="at most 499"):
-        connection.execute(" UNION ALL ".join(["SELECT x'ff'"] * 500))
+        connection.execute(" UNION ALL ".join(["SELECT CAST(1 AS REAL)"] * 500))
 
 
 def test_deep_expressions(connection: Connection) -> None:

@@ -252,6 +252,8 @@ class TestQueue:
         connection.execute("CREATE TABLE t (a)")
         cursor = connection.execute("INSERT INTO t VALUES (?)", ("x'00'",), queue=True, wait=True)
         assert (cursor.rowcount, cursor.description) == (-1, None)
+        with pytest.raises(NotSupportedError, match="not known"):
+            _ = cursor.lastrowid
         rows = [(None,), (1.5,), (b"\x00",), (float("inf"),)]
         cursor.executemany("INSERT INTO t VALUES (?)", rows, queue=True, wait=True)
         assert connection.execute("SELECT a FROM t").fetchall() == [("x'00'",), *rows]
