@@ -110,7 +110,7 @@ def send_write(
     if not endpoint.is_queued:
         endpoint = as_transaction(endpoint)
     reset = set_rowid() if resets_rowid else []
-    lead = _first_statements(expected, begins_with_write and not reset)
+    lead = _first_statements(expected, begins_with_write)
     schema = session.database.schema_cache.schema
     if schema is not None and schema.tracked:
         lead, notes = [*lead, tracking.BEGIN], [tracking.END, *notes]
@@ -144,9 +144,8 @@ def send_write(
 
 
 def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:
-    if expected is not None:
-        return [versions.assert_schema(expected)]
-    return [] if begins_with_write else [versions.TAKE_LOCK]
+    lock: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
+    return lock if expected is None else [*lock, versions.assert_schema(expected)]
 
 
 class _WriteRequest(NamedTuple):

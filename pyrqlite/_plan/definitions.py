@@ -7,10 +7,11 @@ has no hash function, so the texts themselves are sent: only those of the tables
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema, reachable
 from pyrqlite._sql.statement import Statement
@@ -60,24 +61,28 @@ def fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
 
 def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
+    texts = [text for name in tables for text in schema.texts_of(name)]
+    own = [text for text in texts if text.startswith(INTERNAL_PREFIX)]  # known by their names
     # Each node runs VACUUM when it likes, which drops a last semicolon from the comment after an index.
-    texts = [text.rstrip(";") for name in tables for text in schema.texts_of(name)]
-    # The server would take a name like x'41' for a blob, so each is sent after a dot.
-    listed = ",".join(["substr(?,2)"] * len(tables))
+    values: tuple[str | int, ...] = tuple(text.rstrip(";") for text in texts if text not in own)
+    # The server compiles this for each write, and each call and parameter adds to that.
+    is_known = f"rtrim(sql, ';') IN ({','.join('?' * len(values))})"
+    if own:
+        is_known += f" OR name IN ({_literals(own)})"
     differs = one_line(f"""
         (
             -- Each known definition counts 1. An unknown one outweighs them all.
-            SELECT total(iif(
-                rtrim(iif(name GLOB '{INTERNAL_PREFIX}*', name, sql), ';')
-                IN ({",".join("?" * len(texts))}), 1, 1e9
-            ))
+            SELECT total(iif({is_known}, 1, 1e9))
             FROM main.sqlite_schema
-            WHERE tbl_name COLLATE NOCASE IN ({listed}) AND sql IS NOT NULL
-        ) != ?
+            WHERE tbl_name COLLATE NOCASE IN ({_literals(tables)}) AND sql IS NOT NULL
+        ) != {len(texts)}
     """)
-    values: tuple[str | int, ...] = (*texts, *(f".{name}" for name in tables), len(texts))
     if schema.enforces_foreign_keys:
         # Any table may have become a child of a written one. To send all definitions would cost too much.
         differs = f"{differs} OR ({SIZE_OF_TABLES}) != ?"
         values = (*values, schema.size_of_tables)
     return Fingerprint(differs, values)
+
+
+def _literals(names: Iterable[str]) -> str:
+    return ",".join(map(quote_text, names))

@@ -96,6 +96,16 @@ def test_a_dropped_default_is_not_the_programs_mistake(one: Connection, shell: P
     assert query(one, "SELECT * FROM new") == [(1,), (1,)]
 
 
+@pytest.mark.parametrize("name", ["x'41'", "why?; -- :a", "returning time('now')", "Größe\n"])
+def test_any_name_has_a_fingerprint(name: str, connect: Connect, shell: PlainClient) -> None:
+    client = connect(autocommit=True, clock=lambda: 0)
+    client.execute(f'CREATE TABLE "{name}" (x)')
+    insert = f'INSERT INTO "{name}" (x) VALUES (1) RETURNING *'
+    assert query(client, insert) == [(1,)]
+    run(shell, f'DROP TABLE "{name}"; CREATE TABLE "{name}" (x, y DEFAULT CURRENT_DATE)')
+    assert query(client, insert) == [(1, "1970-01-01")]
+
+
 def test_other_tables_and_statistics_are_no_conflict(one: Connection, shell: PlainClient) -> None:
     one.execute("INSERT INTO t (a) VALUES (1)")
     transaction = one.session.transaction

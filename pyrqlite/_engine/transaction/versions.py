@@ -102,7 +102,8 @@ _RAISE_WATERMARK = one_line(f"""
         -- After a restore everything gets a new version.
         OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
 """)
-# Inside of rqlite's transaction: what came before stays, even if the rest of the request fails.
+# Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
+# lock from its start.
 KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")
 _NEWER = one_line(f"""
     SELECT name FROM temp.json_each(?1) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value
@@ -171,12 +172,9 @@ def check_and_note(
 
 
 def assert_schema(expected: Fingerprint) -> Item:
-    """Return the statement that fails if definitions have changed. It writes nothing, but takes the lock."""
+    """Return the statement that fails if definitions have changed. It only reads, so it must follow KEEP_SO_FAR."""
     fail = f"json_extract('{{}}', '{_ERROR_TAG}definitions')"
-    return [
-        f"DELETE FROM {VERSIONS} WHERE name = iif({expected.differs}, {fail}, NULL)",
-        *expected.values,
-    ]
+    return [f"SELECT {fail} WHERE {expected.differs}", *expected.values]
 
 
 def is_old_schema(error: str | None) -> bool:
