@@ -275,6 +275,7 @@ ATTACKS = {
 }
 
 WORKSPACE = "_engine.transaction.workspace.workspace"
+DEPENDENCIES = "_engine.transaction.workspace.dependencies.Dependencies"
 SANDBOX = "_engine.transaction.workspace.sandbox"
 HOOKS = "_plan.workspace.hooks.Hooks"
 
@@ -293,9 +294,9 @@ SABOTAGES = {
     "unique index on some rows": (f"{SANDBOX}.Sandbox.whole_tables", frozenset({"t"})),
     "next transaction": (f"{SANDBOX}.Sandbox.reset", reset_only_once),
     "claim a job": ("_plan.workspace.writes.depends_on_order", returns(False)),
-    "shown row changes": (f"{WORKSPACE}.Workspace._show", returns(None)),
+    "shown row changes": (f"{DEPENDENCIES}._show", returns(None)),
     "updated row is deleted": ("_plan.plan.plan_workspace", plan_that_shows_nothing),
-    "rows go through a trigger": (f"{WORKSPACE}.Workspace._with_sources", lambda _, own: [*own]),
+    "rows go through a trigger": (f"{DEPENDENCIES}._with_sources", lambda _, own: [*own]),
     "returned row changes": (f"{WORKSPACE}._digest", returns(None)),
     "INSTEAD OF": (f"{SANDBOX}.Sandbox.mark_stale", returns(None)),
     "read without a row": ("_plan.workspace.plan._is_only_by_key", returns(True)),
@@ -307,7 +308,7 @@ SABOTAGES = {
     "automatic key in a trigger": (f"{SANDBOX}.Sandbox._on_automatic_key", returns(None)),
     "rowids": ("_plan.workspace.scans.Scans._check_rowids", returns(None)),
     "rows of an undone write": (f"{SANDBOX}._truncate", returns(None)),
-    "key of an undone write": (f"{WORKSPACE}.Workspace._show", returns(None)),
+    "key of an undone write": (f"{DEPENDENCIES}._show", returns(None)),
 }
 
 

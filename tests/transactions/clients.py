@@ -10,7 +10,7 @@ from unittest import mock
 
 from pyrqlite import Connection
 from pyrqlite._engine.transaction.history import History
-from pyrqlite._engine.transaction.workspace.workspace import Workspace
+from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
@@ -60,7 +60,7 @@ def without_assertions() -> Iterator[None]:
         mock.patch.object(History, "observed", return_value={}),
         mock.patch.object(History, "is_consistent", True),
         mock.patch("pyrqlite._engine.transaction.commit.needs_replay", return_value=False),
-        mock.patch.object(Workspace, "_is_outdated", return_value=False),
+        mock.patch.object(Dependencies, "is_outdated", return_value=False),
         mock.patch.object(History, "age", 0.0),
         mock.patch.object(History, "change_in", return_value=None),
     ):

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import Connection, DatabaseError, RowcountWarning
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.workspace.workspace import Workspace
+from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
 
 ROW = "INSERT INTO part VALUES (1, 'a', 1, 0.1 + 0.2, x'61')"
 RESET = f"""
@@ -98,13 +98,13 @@ def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
         return one.execute("SELECT sum(n) FROM part").fetchone()[0]
 
     assert [sum_after_increment(), sum_after_increment()] == [12, 13]
-    with mock.patch.object(Workspace, "_is_outdated", return_value=False):
+    with mock.patch.object(Dependencies, "is_outdated", return_value=False):
         assert sum_after_increment() == 13  # so the rows were those of the workspace
 
 
 def test_commit_reports_another_count(one: Connection, other: Connection) -> None:
     with (
-        mock.patch.object(Workspace, "_show"),
+        mock.patch.object(Dependencies, "_show"),
         mock.patch("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf),
     ):
         assert one.execute("UPDATE part SET n = 7").rowcount == 1

@@ -17,7 +17,8 @@ from pyrqlite._engine.session import CallOptions, Session, send_query
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import Digest, Observation, Write, conflict
+from pyrqlite._engine.transaction.steps import Digest, Write, conflict
+from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
 from pyrqlite._engine.transaction.workspace.fetch import (
     ask_follower,
     fetch_item,
@@ -35,14 +36,12 @@ from pyrqlite._engine.transaction.workspace.journal import (
 )
 from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
 from pyrqlite._engine.transaction.workspace.seeds import Fetched
-from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.workspace.families import Family, families_of
 from pyrqlite._plan.workspace.plan import Shows, layouts_of
-from pyrqlite._plan.workspace.regions import existence_of, regions_of
 from pyrqlite._plan.workspace.writes import redefined_table
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._sql.schema import Schema, reachable, schema_from_rows
+from pyrqlite._sql.schema import Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import OperationalError, SerializationError
@@ -75,7 +74,6 @@ class Workspace:
         # The time of the last request; None before the first.
         self.time: int | None = None
         self._fetched: dict[Cover, Fetched] = {}
-        self._regions: dict[Cover, set[Region]] = {}
         self._refused: dict[Cover, str] = {}  # with the reason
         self._journal: list[Entry] = []
         self._savepoints: list[int] = []  # for each one, the length of the journal after it
@@ -97,15 +95,7 @@ class Workspace:
         self._has_checked_schema = False  # at the leader
         # It has taken rows of an earlier read, and has not asked since whether they have changed.
         self._has_old_seed = False
-        # By table: the loaded covers that no result rests on yet, the regions and the earliest time of all its
-        # covers, and the tables whose rows may have gone into it.
-        self._unshown: defaultdict[str, set[Cover]] = defaultdict(set)
-        self._watched: defaultdict[str, set[Region]] = defaultdict(set)
-        self._oldest: dict[str, int] = {}
-        self._sources: defaultdict[str, set[str]] = defaultdict(set)
-        self._shown: set[str] = set()  # the tables on whose values a result has ever rested
-        # The tables in which a trigger, a cascade or REPLACE has kept or made rows because of what it has read.
-        self._with_uncertain_keys: set[str] = set()
+        self._dependencies = Dependencies(history)
         self._follow(history)
 
     def _follow(self, history: History) -> None:
@@ -150,7 +140,7 @@ class Workspace:
     def _define(self, sandbox: Sandbox, statement: Statement, *, is_accepted: bool) -> None:
         effect = sandbox.define(statement, is_accepted=is_accepted)
         for name in effect.made:
-            self._sources[name].update(effect.used)
+            self._dependencies.note_sources(name, effect.used)
 
     def own_schema(self) -> Flow[Schema]:
         """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
@@ -198,7 +188,7 @@ class Workspace:
         attempt = yield from self._run_with_fetches(run)
         if self._has_old_seed and (run.plan.shows is Shows.ROWS or attempt.error is not None):
             yield from self._fetch(())
-        if self._is_outdated(run, attempt) or self._may_be_lag(run, attempt):
+        if self._dependencies.is_outdated(run, attempt) or self._may_be_lag(run, attempt):
             # Else one statement would see two times: a sum with money that was moved in between.
             yield from self.refresh()
             attempt = yield from self._run_with_fetches(run)
@@ -288,7 +278,7 @@ class Workspace:
             raise _Missing
         rows = self._fetched[cover].rows
         self._loading = None if sandbox.load(cover, rows) else (run, cover)
-        self._unshown[cover.table].add(cover)
+        self._dependencies.note_loaded(cover)
         self._work += len(rows)
         if self._loading:
             raise _Missing
@@ -362,70 +352,11 @@ class Workspace:
             run.told = Digest.of(attempt.told, run.observation.is_ordered)
         elif not run.told.matches(attempt.told):
             raise self._conflict(run)
-        run.tables = frozenset(attempt.read | attempt.checked)
-        if existence := self._existence(run, attempt):
-            self._history.observe_locally(run.observation, existence)
-        elif tables := self._shown_tables(run, attempt):
-            self._show(run.observation, tables)
-        if not run.plan.is_direct or run.plan.may_replace or len(attempt.read) > 1:
-            for layout in run.plan.written:
-                self._sources[layout.name] |= attempt.read
-                if layout is not run.plan.target or run.plan.shows is not Shows.EXISTENCE:
-                    self._with_uncertain_keys.add(layout.name)
+        self._dependencies.note_result(run, attempt)
 
     def _conflict(self, run: Run) -> SerializationError:
         assert run.observation is not None
         return conflict(run.observation.statement, run.observation.access.read_set)
-
-    # What a result rests on. A cover is validated only once something of it was shown.
-
-    def _shown_tables(self, run: Run, attempt: Attempt) -> list[str]:
-        if attempt.error is not None or run.is_undone:
-            return self._with_sources(attempt.read | attempt.checked)
-        is_blind = run.plan.shows is Shows.NOTHING and not attempt.shows_next_key
-        return [] if is_blind else self._with_sources(attempt.read)
-
-    def _with_sources(self, tables: Iterable[str]) -> list[str]:
-        return reachable(tables, lambda table: self._sources.get(table, ()))
-
-    def _existence(self, run: Run, attempt: Attempt) -> dict[Region, int] | None:
-        """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
-        if run.plan.shows is not Shows.EXISTENCE or attempt.error or run.is_undone:
-            return None
-        if self._history.changes_schema:  # others do not note the values of a new unique index
-            return None
-        layout, scan = run.plan.target, run.plan.changed
-        assert layout is not None
-        name, has_inserted = layout.name, attempt.rowid is not None or attempt.has_implicit_rowid
-        if has_inserted or attempt.count != len(run.rows):
-            return None
-        if name in self._with_uncertain_keys or name not in self._oldest:
-            return None
-        regions = {EVERYTHING}
-        for values in run.rows:
-            regions |= existence_of(layout, scan.only_cover(values) if scan else None)
-        return dict.fromkeys(regions, self._oldest[name])
-
-    def _show(self, observation: Observation, tables: Iterable[str]) -> None:
-        times: dict[Region, int] = {}
-        for table in tables:
-            self._shown.add(table)
-            for cover in self._unshown.pop(table, ()):
-                time = self._fetched[cover].time
-                for region in self._regions[cover]:
-                    times[region] = min(time, times.get(region, time))
-        self._history.observe_locally(observation, times)
-
-    def _is_outdated(self, run: Run, attempt: Attempt) -> bool:
-        """Return whether others are known to have changed rows that a result may show."""
-        if not (outdated := self._history.read_set.outdated):
-            return False
-        if len(run.rows) == 1 and run.plan.changed and self._existence(run, attempt):
-            cover = run.plan.changed.only_cover(run.rows[0])
-            if cover in self._fetched and self._fetched[cover].rows:
-                return not outdated.isdisjoint(self._regions[cover])
-        tables = self._shown_tables(run, attempt)
-        return any(not outdated.isdisjoint(self._watched.get(table, ())) for table in tables)
 
     # Savepoints, by their depth from 0
 
@@ -447,9 +378,8 @@ class Workspace:
             self._forget_from(start, depth)
             return
         for entry in self._journal[start:]:
-            if isinstance(entry, Run) and entry.observation and entry.plan.target:
-                entry.is_undone = True
-                self._show(entry.observation, self._with_sources(entry.tables))
+            if isinstance(entry, Run):
+                self._dependencies.note_undone(entry)
         self._journal.append(SavepointEntry("ROLLBACK TO", depth))
         self._savepoints[depth] = len(self._journal)
 
@@ -461,7 +391,7 @@ class Workspace:
             self._sandbox.rollback_to(depth)
             self._applied = start
         for cover in self._fetched:
-            self._unshown[cover.table].add(cover)
+            self._dependencies.note_loaded(cover)
 
     # Fetches
 
@@ -492,11 +422,8 @@ class Workspace:
         return cover in self._fetched
 
     def _store(self, cover: Cover, fetched: Fetched) -> None:
-        regions = regions_of(self._layouts[cover.table], cover, fetched.rows) | {EVERYTHING}
-        self._history.read_set.watch(regions, fetched.time)
-        self._fetched[cover], self._regions[cover] = fetched, regions
-        self._watched[cover.table] |= regions
-        self._oldest[cover.table] = min(fetched.time, self._oldest.get(cover.table, fetched.time))
+        self._dependencies.watch(self._layouts[cover.table], cover, fetched)
+        self._fetched[cover] = fetched
 
     def _store_all(self, found: Mapping[Cover, list[Row] | str], time: int) -> None:
         for cover, rows in found.items():
@@ -574,15 +501,13 @@ class Workspace:
         found = yield from unpack_covers([*self._fetched], results)
         old, self._fetched, self.time = self._fetched, {}, time
         self._is_refreshed = True
-        self._history.forget_covers(time)
-        self._watched.clear()
-        self._oldest.clear()
+        self._dependencies.forget_covers(time)
         applied, self._applied = self._applied, None
         self._store_all(found, time)
         if _digest(old) == _digest(self._fetched):
             self._applied = applied
         if self._applied is None:
-            self._unshown.clear()
+            self._dependencies.forget_loaded()
         if self._applied is None and applied == len(self._journal) and self._shows_same(old):
             self._rewind()  # the journal runs only if another statement follows
         else:
@@ -595,7 +520,7 @@ class Workspace:
             return False
 
         def visible(cover: Cover, fetched: Fetched) -> tuple[Row, ...]:
-            if cover.table in self._shown:
+            if self._dependencies.has_shown(cover.table):
                 return tuple(fetched.rows)
             return tuple(map(self._layouts[cover.table].key_values, fetched.rows))
 
