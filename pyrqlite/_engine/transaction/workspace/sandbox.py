@@ -33,7 +33,7 @@ from pyrqlite.types import Value
 _MOST_COVERS = 2000
 # A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
 _MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
-_ROWS_AT_ONCE = 2000  # that are loaded
+_ROWS_AT_ONCE = 1000  # that are loaded
 _NO_ROWID = -(2**63)
 
 # The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
@@ -109,7 +109,7 @@ class Sandbox:
         self._definitions = self._committed = _Definitions(schema)
         self._attempt: Attempt | None = None
         # These dicts keep their order, so that a savepoint is a length.
-        self._held: dict[Cover, None] = {}
+        self._held: dict[tuple[object, ...], None] = {}  # covers
         self._loaded: dict[
             tuple[Value, ...], None
         ] = {}  # a row is loaded once: it may have been deleted since
@@ -468,7 +468,9 @@ class Sandbox:
         Raises SandboxLost if they do not fit those that are here.
         """
         layout, start = self._committed.layouts[cover.table], self._progress.pop(cover, 0)
-        self._insert(layout, rows[start : start + _ROWS_AT_ONCE])
+        self._insert(
+            layout, rows[start : start + _ROWS_AT_ONCE], is_whole=cover == Cover(cover.table)
+        )
         if start + _ROWS_AT_ONCE < len(rows):
             self._progress[cover] = start + _ROWS_AT_ONCE
             return False
@@ -479,12 +481,14 @@ class Sandbox:
             self._last_keys[cover.table] = max(map(layout.identity, rows))[1] if rows else None
         return True
 
-    def _insert(self, layout: Layout, rows: Iterable[Row]) -> None:
+    def _insert(self, layout: Layout, rows: Iterable[Row], *, is_whole: bool) -> None:
         table, new = layout.name, []
         for row in rows:
             if (identity := layout.identity(row)) not in self._loaded:
                 self._loaded[identity] = None
-                self._held.update(dict.fromkeys(layout.covers_of(row)))
+                if not is_whole:  # a whole table covers all keys
+                    # Plain tuples: the garbage collector would visit named ones again and again.
+                    self._held.update(dict.fromkeys(map(tuple, layout.covers_of(row))))
                 new.append(tuple(row))
         if not new:
             return

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from itertools import starmap
 from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._engine.schema import check_version, current_schema
@@ -18,6 +17,7 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Digest, Write, conflict
+from pyrqlite._engine.transaction.workspace.changes import changed_tables
 from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
 from pyrqlite._engine.transaction.workspace.fetch import (
     ask_follower,
@@ -498,35 +498,26 @@ class Workspace:
 
     def revalidate(self, results: Sequence[Result], time: int) -> Flow[None]:
         """Run the journal on the covers of this time. Raises SerializationError if a result is another."""
-        found = yield from unpack_covers([*self._fetched], results)
-        old, self._fetched, self.time = self._fetched, {}, time
-        self._is_refreshed = True
-        self._dependencies.forget_covers(time)
+        old = self._fetched
+        found = yield from unpack_covers([*old], results)
+        changed = yield from changed_tables(self._layouts, old, found)
+        if old is not self._fetched:  # another task has refreshed them meanwhile
+            changed = None
         applied, self._applied = self._applied, None
+        self._fetched, self.time, self._is_refreshed = {}, time, True
+        self._dependencies.forget_covers(time)
         self._store_all(found, time)
-        if _digest(old) == _digest(self._fetched):
+        if changed == set():
             self._applied = applied
         if self._applied is None:
             self._dependencies.forget_loaded()
-        if self._applied is None and applied == len(self._journal) and self._shows_same(old):
+        if changed and applied == len(self._journal) and self._shows_same(changed):
             self._rewind()  # the journal runs only if another statement follows
         else:
             yield from self._catch_up()
         self._history.renew_local_observations(time)
 
-    def _shows_same(self, old: Mapping[Cover, Fetched]) -> bool:
-        """Return whether covers differ only in values that no result rests on, as after increments."""
-        if self._savepoints:  # ROLLBACK TO would let the success of a write rest on them
-            return False
-
-        def visible(cover: Cover, fetched: Fetched) -> tuple[Row, ...]:
-            if self._dependencies.has_shown(cover.table):
-                return tuple(fetched.rows)
-            return tuple(map(self._layouts[cover.table].key_values, fetched.rows))
-
-        before = Digest.of([*starmap(visible, old.items())], is_ordered=True)
-        return before.matches([*starmap(visible, self._fetched.items())])
-
-
-def _digest(fetched: Mapping[Cover, Fetched]) -> Digest:
-    return Digest.of([tuple(each.rows) for each in fetched.values()], is_ordered=True)
+    def _shows_same(self, changed: Iterable[str]) -> bool:
+        """Return whether no result rests on the values of these tables, as after increments."""
+        # ROLLBACK TO would let the success of a write rest on them.
+        return not (self._savepoints or any(map(self._dependencies.has_shown, changed)))
