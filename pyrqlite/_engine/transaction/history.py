@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.own_keys import OwnKeys
+from pyrqlite._engine.transaction.own_keys import GivenKeys, OwnKeys
 from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
     NODE_ERRORS,
@@ -49,12 +49,16 @@ _MOST_KEPT_ROWS = 20_000
 
 
 class Savepoint(NamedTuple):
-    """A savepoint, with the lengths that the lists of the history had when it was set."""
+    """A savepoint, with what ROLLBACK TO returns to. The numbers are lengths."""
 
     name: str  # folded
     steps: int
     writes: int
     observations: int
+    write_set: int
+    written_tables: frozenset[str]
+    last_ddl: Write | None
+    keys: GivenKeys
 
 
 class History:
@@ -78,8 +82,8 @@ class History:
         self._readers: dict[Region, dict[Observation, None]] = {}
         # The savepoints that are set, the innermost last.
         self.savepoints: list[Savepoint] = []
-        # One of `writes` is DDL.
-        self.changes_schema = False
+        # The last of `writes` that is DDL.
+        self.last_ddl: Write | None = None
         # A node that may lack a write has answered a read.
         self.has_read_follower = False
         # One of `writes` is neither that nor a write of rows.
@@ -89,7 +93,10 @@ class History:
         self.seeds = Seeds()
         self._local: dict[Observation, None] = {}  # the observations that it has made
         self.keys = OwnKeys()
-        self._write_set: set[Region] = set()
+        # What `writes` change. The regions keep their order, so that a savepoint is a length.
+        self._write_set: dict[Region, None] = {}
+        self._written_tables: frozenset[str] = frozenset()
+        self._ever_written: set[Region] = set()  # also by undone writes
         # The tables into which each run of the writes may store other values.
         self._volatile_tables: set[str] = set()
         # So many of `writes` have been part of a dry run.
@@ -121,6 +128,11 @@ class History:
     def has_used_data(self) -> bool:
         """Whether there is something to apply or to validate."""
         return bool(self.writes or self.observations or self._compacted)
+
+    @property
+    def changes_schema(self) -> bool:
+        """Whether one of `writes` is DDL."""
+        return self.last_ddl is not None
 
     # Steps
 
@@ -220,11 +232,15 @@ class History:
     def _index_write(self, write: Write) -> None:
         access = write.access
         self.writes.append(write)
-        self.changes_schema |= write.changes_schema
-        self._write_set |= access.write_set
+        if write.changes_schema:
+            self.last_ddl = write
+        self._written_tables |= access.written
         self.keys.add(write.key_changes, access.write_set)
+        regions = dict.fromkeys(access.write_set)
         if access.inserted is not None:
-            self._write_set.add(Region.unspecified_rows(access.inserted))
+            regions[Region.unspecified_rows(access.inserted)] = None
+        self._write_set |= regions
+        self._ever_written.update(regions)
         self.has_pragma |= not (write.is_dml or write.changes_schema)
 
     @property
@@ -241,7 +257,7 @@ class History:
         """Return whether the writes may change anything in these regions."""
         if ANYTHING in regions or EVERYTHING in self._write_set:
             return bool(self.writes)
-        return not regions.isdisjoint(self._write_set)
+        return not self._write_set.keys().isdisjoint(regions)
 
     @property
     def schemas(self) -> frozenset[Schema]:
@@ -291,7 +307,7 @@ class History:
             observation.is_partial &= not observation.access.wide <= observation.read_before
             observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
         elif self.writes:
-            observation.skipped = self._write_set  # a copy for each read would take too long
+            observation.skipped = self._ever_written  # a copy for each read would take too long
         self._began = self._began or monotonic()
         self.observations.append(observation)
         self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
@@ -475,8 +491,9 @@ class History:
     def savepoint(self, name: str) -> None:
         """Set a savepoint."""
         self.steps.append(SavepointStep("SAVEPOINT", name))
-        lengths = len(self.steps), len(self.writes), len(self.observations)
-        self.savepoints.append(Savepoint(fold(name), *lengths))
+        lengths = len(self.steps), len(self.writes), len(self.observations), len(self._write_set)
+        state = self._written_tables, self.last_ddl, self.keys.given()
+        self.savepoints.append(Savepoint(fold(name), *lengths, *state))
         if self.workspace is not None:
             self.workspace.savepoint()
 
@@ -493,7 +510,7 @@ class History:
         self._compact()
 
     def rollback_to(self, name: str) -> None:
-        """Undo the writes after a savepoint, which stays."""
+        """Undo the writes after a savepoint, which stays. It looks at no earlier step: loops call it."""
         del self.savepoints[self._depth_of(name) + 1 :]
         savepoint = self.savepoints[-1]
         if self.isolation is Isolation.SERIALIZABLE or self._has_shown_kept_rows(savepoint):
@@ -506,32 +523,40 @@ class History:
             self._observe_undone_writes(savepoint)
             self.steps.append(SavepointStep("ROLLBACK TO", name))
         else:
-            del self.steps[savepoint.steps :], self.observations[savepoint.observations :]
-            self.read_set.times.clear()
-            self._readers, self._local = (
-                {},
-                {each: None for each in self.observations if each.is_local},
-            )
-            if self._compacted:
-                self.read_set.add(self._compacted, min(self._compacted.values()))
-            for observation in self.observations:
-                self._index_reads(observation)
+            self._forget_since(savepoint)
+        # The next ROLLBACK TO need not look at these steps again.
+        self.savepoints[-1] = savepoint._replace(
+            steps=len(self.steps), observations=len(self.observations)
+        )
+        self._followed_writes = min(self._followed_writes, savepoint.writes)
+        if len(self.writes) > savepoint.writes:
+            del self.writes[savepoint.writes :]
+            while len(self._write_set) > savepoint.write_set:
+                self._write_set.popitem()
+            self._written_tables = savepoint.written_tables
+            self.last_ddl = savepoint.last_ddl
+            self.keys.rollback_to(savepoint.keys)
         if self.workspace is not None:
             self.workspace.rollback_to(len(self.savepoints) - 1)
-        self._followed_writes = min(self._followed_writes, savepoint.writes)
-        if len(self.writes) == savepoint.writes:
-            return  # else a loop that skips its duplicates would be quadratic
-        kept = self.writes[: savepoint.writes]
-        self.writes, self._write_set, self.changes_schema = [], set(), False
-        self.keys.forget_writes()
-        for write in kept:
-            self._index_write(write)
+
+    def _forget_since(self, savepoint: Savepoint) -> None:
+        """Drop the steps after a savepoint, and the regions that only they depend on."""
+        undone = self.observations[savepoint.observations :]
+        del self.steps[savepoint.steps :], self.observations[savepoint.observations :]
+        for observation in undone:
+            if observation.is_local and observation.indexed:
+                # The workspace reports a cover once, and later results rely on that. It does not compare this one.
+                self.observations.append(observation)
+                continue
+            self._local.pop(observation, None)
+            for region in observation.indexed:
+                del self._readers[region][observation]
+                if not self._readers[region] and region not in self._compacted:
+                    del self.read_set.times[region]
 
     def _has_shown_kept_rows(self, savepoint: Savepoint) -> bool:
         """Return whether a query after a savepoint may have shown rows that were written before it."""
-        kept = {
-            table for write in self.writes[: savepoint.writes] for table in write.access.written
-        }
+        kept = savepoint.written_tables
         return any(
             each.follows_writes and not each.access.write_set and kept & each.access.tables
             for each in self.observations[savepoint.observations :]

@@ -2,8 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import NamedTuple
+
 from pyrqlite._plan.key_changes import KeyChanges
 from pyrqlite._plan.regions import BUCKET_MASK, EVERYTHING, Partition, Region
+
+
+class GivenKeys(NamedTuple):
+    """The largest key that writes have given to each table, and the tables for which it is not known."""
+
+    largest: Mapping[str, int]
+    unknown: frozenset[str]
 
 
 class OwnKeys:
@@ -48,9 +58,13 @@ class OwnKeys:
         """Forget SQLite's next keys, since a writer without the lock has taken one."""
         self.last = {}
 
-    def forget_writes(self) -> None:
-        """Forget all that follows from writes, since some are undone."""
-        self.largest, self.last, self._unknown = {}, {}, set()
+    def given(self) -> GivenKeys:
+        """Return what follows from the writes so far, for a savepoint."""
+        return GivenKeys({**self.largest}, frozenset(self._unknown))
+
+    def rollback_to(self, given: GivenKeys) -> None:
+        """Forget what follows from later writes, since they are undone."""
+        self.largest, self.last, self._unknown = {**given.largest}, {}, {*given.unknown}
 
 
 def _regions_of(table: str, key: int) -> tuple[Region, Region]:

@@ -259,9 +259,8 @@ class Transaction:
         """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
         self.history.rollback_to(name)
         self.schema = self._earlier_schema = None
-        for write in self.history.writes if self.history.changes_schema else ():
-            if write.changes_schema:
-                self.schema = write.schema_after
+        if (ddl := self.history.last_ddl) is not None:
+            self.schema = ddl.schema_after
 
     # Statements
 

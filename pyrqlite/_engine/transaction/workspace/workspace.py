@@ -384,14 +384,12 @@ class Workspace:
         self._savepoints[depth] = len(self._journal)
 
     def _forget_from(self, start: int, depth: int) -> None:
-        """At READ COMMITTED undone statements promise nothing, and the history has dropped their regions."""
+        """At READ COMMITTED undone statements promise nothing, so no validation runs them again."""
         del self._journal[start:]
         if self._sandbox is not None and self._applied is not None and self._applied > start:
             self._applied = None
             self._sandbox.rollback_to(depth)
             self._applied = start
-        for cover in self._fetched:
-            self._dependencies.note_loaded(cover)
 
     # Fetches
 
