@@ -2,6 +2,9 @@
 
 A process reserves a range of keys: first as many as it needs, then twice as many each time it has used them up. The
 range ends when another client has reserved or inserted above it.
+
+For a client that is far from the leader, each reservation is slow. So it begins with some spare keys, unless other
+clients have ended a range of the table before: then they would only be gaps.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import Any
 from pyrqlite._forks import with_lock
 
 _MOST_KEYS = 1000
+_FIRST_KEYS_IF_FAR = 32
 
 
 @dataclass
@@ -31,6 +35,7 @@ class KeyRanges:
     def __init__(self) -> None:
         self._ranges: dict[str, _Range] = {}
         self._reserving: set[str] = set()
+        self._shared: set[str] = set()  # the tables of which a range has ended early
         with_lock(self, KeyRanges.clear)  # a forked process must not use the parent's keys
 
     def take(self, table: str, count: int, after: int) -> int | None:
@@ -47,9 +52,11 @@ class KeyRanges:
         found = self._ranges.get(table)
         return 0 if found is None else found.stop
 
-    def size(self, table: str, count: int) -> int:
+    def size(self, table: str, count: int, *, is_far: bool = False) -> int:
         """Return how many keys to reserve if `count` are needed."""
         found = self._ranges.get(table)
+        if is_far and table not in self._shared:
+            count = max(count, _FIRST_KEYS_IF_FAR)
         return count if found is None else max(count, min(2 * found.size, _MOST_KEYS))
 
     def put(self, table: str, next: int, stop: int, size: int) -> None:
@@ -61,6 +68,7 @@ class KeyRanges:
         """End the range of a table."""
         with self._lock:
             self._ranges.pop(table, None)
+            self._shared.add(table)
 
     def clear(self) -> None:
         """Drop all keys: after a conflict, or a change of the schema."""

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
-from pyrqlite._engine.session import Session, send_query, send_repeatable
+from pyrqlite._engine.session import Session, call_options, send_query, send_repeatable
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.row_keys import (
@@ -40,7 +40,10 @@ def reserve_keys(
     first = ranges.take(name, count, after)
     if first is not None:
         return first
-    size = ranges.size(name, count)
+    avoids_leader = (
+        session.database.local is not None or not call_options(session.options).read_kind.led
+    )
+    size = ranges.size(name, count, is_far=avoids_leader and not session.mode.like_sqlite3)
     with ranges.reserving(name):
         following = yield from retry_missing_table(
             session, ROW_KEYS, lambda: _reserve(session, table, size, after)

@@ -65,10 +65,24 @@ def test_a_checkout(
             Article.objects.filter(pk=3).update(stock=F("stock") + 1)
 
     with catalog.django_at(url, **options):
-        for _ in range(4):  # a new process reserves few keys at a time
-            checkout()
-        assert round_trips(measure(checkout)) <= expected
+        costs = [measure(checkout) for _ in range(5)]
+        assert round_trips(costs[-1]) <= expected
+        if options:  # only the first reserves keys; by default a new process takes few at a time
+            assert [cost.entries for cost in costs[1:]] == [1] * 4
         assert Article.objects.get(pk=3).stock == 10
+
+
+def test_spare_keys_leave_one_gap_if_others_insert_too(url: str, leader: Connection) -> None:
+    with closing(pyrqlite.connect(url, level="none")) as far:
+        for n in range(1, 7):
+            writer = far if n % 2 else leader
+            writer.execute("INSERT INTO t (n) VALUES (?)", (n,))
+            writer.commit()
+    assert [key for (key,) in query(leader, "SELECT id FROM t ORDER BY n")] == [
+        1,
+        2,
+        *range(34, 39),
+    ]
 
 
 @dataclass
