@@ -42,3 +42,23 @@ def test_table_of_another_program_is_one(connect: Connect, server: RunningServer
     assert send_once(server.url, "POST", "/db/execute", b'["CREATE TABLE u (n)"]').status == 200
     with pytest.raises(SerializationError):
         connection.commit()
+
+
+@pytest.mark.parametrize("has_versions", [False, True])
+@pytest.mark.parametrize("is_after_write", [False, True])
+def test_an_old_cached_schema_is_no_conflict(
+    connect: Connect, server: RunningServer, has_versions: bool, is_after_write: bool
+) -> None:
+    connection = connect()
+    connection.execute("CREATE TABLE first (n)" if has_versions else COUNT)
+    connection.commit()
+    query(connection, COUNT)
+    connection.commit()
+    create = b'["CREATE TABLE t (id INTEGER PRIMARY KEY, n)"]'
+    assert send_once(server.url, "POST", "/db/execute", create).status == 200
+    with connection.transaction():
+        if is_after_write:
+            connection.execute("CREATE TABLE own (n)")
+        query(connection, COUNT)
+        connection.execute("INSERT INTO t (n) VALUES (7)")
+    assert query(connection, "SELECT n FROM t") == [(7,)]

@@ -235,3 +235,18 @@ def test_no_version_depends_on_the_rowid_of_an_earlier_request(
     run(shell, "INSERT INTO u (id, name) VALUES (77, 'taken')")
     other.execute(insert, queue=queue, wait=queue)
     assert query(other, "SELECT name FROM _pyrqlite_versions WHERE name = 'u:77'") == []
+
+
+@pytest.mark.parametrize("table", ["t", "plain"])
+def test_a_reader_sees_one_schema(
+    table: str, one: Connection, other: Connection, shell: PlainClient
+) -> None:
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute("BEGIN")
+    rows = query(one, "SELECT * FROM t")
+    run(shell, f"ALTER TABLE {table} ADD c")
+    if table == "t":
+        with pytest.raises(SerializationError):
+            query(one, "SELECT c FROM t")
+    else:
+        assert query(one, "SELECT * FROM t") == rows

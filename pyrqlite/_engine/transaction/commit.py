@@ -235,6 +235,10 @@ def needs_replay(history: History) -> bool:
 
 def make_consistent(session: Session, history: History) -> Flow[None]:
     """Raise SerializationError if the reads could not have been made at one moment."""
+    if history.spans_schemas:
+        due = [each for each in history.observations if each.is_repeatable]
+        yield from repeat(session, history, due)
+        history.note_one_schema()
     repeated: set[Observation] = set()
     for _ in range(_MOST_ATTEMPTS):
         if history.is_consistent:

@@ -112,6 +112,9 @@ class History:
         # Two of them define a used name differently, so that one assertion does not cover all plans.
         self.has_mixed_schemas = False
         self._schema_time: int | None = None
+        # SQLite's `schema_version` at the last read, and whether it has changed since all reads were compared.
+        self._schema_version: int | None = None
+        self.spans_schemas = False
         # The only observation that may still have its rows.
         self._latest: Observation | None = None
         # When the first observation was made, by `monotonic`.
@@ -393,7 +396,7 @@ class History:
     @property
     def is_consistent(self) -> bool:
         """Whether all observations hold at one time, so that there is no read skew."""
-        return self.read_set.is_consistent
+        return self.read_set.is_consistent and not self.spans_schemas
 
     def observed(self) -> dict[Region, int]:
         """Return the read set and the schema, each region with the earliest time at which it was read."""
@@ -441,6 +444,17 @@ class History:
         self.schema = schema
         self.note_names(plan)
         self._schema_time = time if self._schema_time is None else min(time, self._schema_time)
+
+    def note_schema_version(self, clock: Result) -> None:
+        """Take the result of CLOCK in a read. It is the only trace of DDL by a program without the driver."""
+        if clock.error is None:
+            version = clock.values[0][1]
+            self.spans_schemas |= self._schema_version not in (None, version)
+            self._schema_version = version
+
+    def note_one_schema(self) -> None:
+        """Note that the reads give the same results by one schema."""
+        self.spans_schemas = False
 
     def _widen_reads(self, schema: Schema) -> None:
         """Let reads depend on whole tables if others now note other regions than they were planned with."""

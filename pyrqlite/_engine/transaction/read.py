@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -79,6 +78,9 @@ class _Read:
         # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
         plan = prepared.completed
         self._seed = plan.seed if self._is_serializable and isinstance(plan, ReadPlan) else None
+        # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
+        is_count = self._is_observed and isinstance(plan, ReadPlan) and plan.counts_objects
+        self._object_items = SCHEMA_QUERIES[:1] if is_count else ()
         self._cover: Cover | None = None
         self._fetched: Sequence[Row] = ()
         if self._seed is not None and self._seed.row is None:
@@ -104,7 +106,8 @@ class _Read:
                     return (yield from self._in_workspace(options))
                 except NeedsServer as reason:
                     transaction.dry_runs.note_cause(prepared.original.text, reason, self._access)
-                snapshot = Snapshot([versions.CLOCK, *self._key_items] if self._is_observed else ())
+                items = [versions.CLOCK, *self._key_items, *self._object_items]
+                snapshot = Snapshot(items if self._is_observed else ())
                 outcome = yield from read_rows(
                     session, self._query, partial(_after_writes, transaction), snapshot
                 )
@@ -118,7 +121,7 @@ class _Read:
         if self._is_observed:
             time = session.database.clock.read(snapshot.results[0])
             keys = snapshot.results[1].values if self._key_items else ()
-            self._record(outcome, time, keys, snapshot.times, is_changed, options)
+            self._record(outcome, time, keys, snapshot, is_changed, options)
             if not is_changed:
                 self._sow(outcome, snapshot, time)
         return outcome
@@ -130,7 +133,7 @@ class _Read:
             self._transaction, self._prepared, self._access, options
         )
         if self._is_observed and not self._is_serializable:
-            self._record(outcome, time, (), None, True, options)
+            self._record(outcome, time, (), Snapshot(), True, options)
         return outcome
 
     def _sow(self, outcome: Outcome, snapshot: Snapshot, time: int) -> None:
@@ -155,7 +158,7 @@ class _Read:
             and self._transaction.lock.holder is None  # else it must see the last holder's writes
             and ANYTHING not in self._access.read_set
         )
-        items = [versions.CLOCK, *self._key_items] if needs_keys else []
+        items = [versions.CLOCK, *self._key_items, *self._object_items] if needs_keys else []
         fetches = []
         if self._seed is not None and self._cover is not None:
             capabilities = self._session.database.capabilities
@@ -221,7 +224,7 @@ class _Read:
         outcome: Outcome,
         time: int,
         keys: Sequence[Any],
-        times: Mapping[str, int] | None,
+        snapshot: Snapshot,
         is_changed: bool,
         options: CallOptions,
     ) -> None:
@@ -246,17 +249,12 @@ class _Read:
             or (not options.freeze and bool(plan.calls.all))
             or (is_changed and history.shows_volatile(self._access)),
             is_partial=not (self._is_serializable or is_whole),
-            times=times,
+            times=snapshot.times,
         )
-        # A read that has met another schema has let the cached one expire.
-        if (
-            plan.counts_objects
-            and not is_changed
-            and plan.schema
-            and database.schema_cache.is_fresh()
-        ):
-            observation.items = [SCHEMA_QUERIES[0], *observation.items]
-            observation.read = partial(_repeated_count, plan.schema, outcome.rows, width)
+        if self._object_items:
+            objects = _user_objects(snapshot.results[1])
+            observation.items = [*self._object_items, *observation.items]
+            observation.read = partial(_repeated_count, objects, outcome.rows, width)
         history.add_read(observation)
 
 
@@ -284,18 +282,23 @@ def _read_stored(
                 transaction.history.note_follower_read()
             if snapshot.results and options.read_kind is RequestKind.READ:
                 check_version(session, snapshot.results[0])
+            if count and snapshot.results:
+                transaction.history.note_schema_version(snapshot.results[0])
 
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:
     return unpack_columns(results[-1].check().values[0], [("", "")] * width)
 
 
+def _user_objects(result: Result) -> Mapping[str, Sequence[str]]:
+    return Schema(0, False, {}, {}, {}, answers=(result.check().values[0][0],)).user_objects
+
+
 def _repeated_count(
-    schema: Schema, told: ObservedRows, width: int, results: Sequence[Result]
+    objects: Mapping[str, Sequence[str]], told: ObservedRows, width: int, results: Sequence[Result]
 ) -> ObservedRows:
     """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
-    now = replace(schema, answers=(results[0].check().values[0][0],))
-    return told if now.user_objects == schema.user_objects else _repeated_rows(width, results)
+    return told if _user_objects(results[0]) == objects else _repeated_rows(width, results)
 
 
 def read_plain_in(
