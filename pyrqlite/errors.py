@@ -26,6 +26,7 @@ __all__ = [
     "OutcomeUnknownError",
     "PerformanceWarning",
     "ProgrammingError",
+    "ProvisionalValueWarning",
     "RowcountWarning",
     "SerializationError",
     "UncommittedWarning",
@@ -158,6 +159,10 @@ class DeterminismWarning(UserWarning):
 
 class PerformanceWarning(UserWarning):
     """A transaction gets slower with each statement. The text names the statement and the reason."""
+
+
+class ProvisionalValueWarning(UserWarning):
+    """A result may have a time or a random number from a trigger, and the commit stores another one."""
 
 
 class RowcountWarning(UserWarning):

@@ -92,6 +92,16 @@ class Footprints:
             vacated=self._vacated(statement.tree, writes),
         )
 
+    def read_columns(self, statement: Statement) -> set[tuple[str, str]] | None:
+        """Return the tables and columns that a statement reads, without its triggers."""
+        with self._lock:
+            actions = self._compile(statement.text)
+        if actions is None:
+            return None
+        is_query = isinstance(statement.tree, tree.Query)
+        reads = (each for each in actions if each.verb == "READ")
+        return {(each.table, each.column) for each in reads if is_query or not each.is_indirect}
+
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
         """Return the tables that a statement writes more often with foreign keys than without."""
         with self._lock:
@@ -210,6 +220,11 @@ def _recorder(actions: list[_Action]) -> Callable[..., int]:
 def footprint(statement: Statement, schema: Schema) -> Footprint | None:
     """Return the footprint of a statement for this schema; None if SQLite cannot tell it."""
     return _footprints(schema).find(statement)
+
+
+def read_columns(statement: Statement, schema: Schema) -> set[tuple[str, str]] | None:
+    """Return the tables and columns, folded, that a statement itself reads; None if SQLite cannot tell."""
+    return _footprints(schema).read_columns(statement)
 
 
 def written_by_foreign_keys(text: str, schema: Schema) -> set[str] | None:

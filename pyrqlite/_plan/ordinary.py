@@ -90,7 +90,7 @@ def is_volatile(root: tree.Node, schema: Schema | None, access: Access) -> bool:
         for trigger in (each for name in written for each in schema.triggers.get(name, ())):
             tables = filter(None, map(schema.table, trigger.inserts))
             nodes += [trigger.definition, *(table.definition for table in tables)]
-    reached = _with_views(nodes, schema)
+    reached = with_views(nodes, schema)
     if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Source.RANDOM:
         return True  # all other calls in its own text become constants
     return any(sources_of(node) & _VOLATILE for node in reached if node is not root) or any(
@@ -117,7 +117,7 @@ def shows_implicit_rowid(root: tree.Node, schema: Schema | None, access: Access)
     return schema is not None and any(
         table.kind == "table" and uses_implicit_rowid(node, table)
         for table in filter(None, map(schema.table, access.tables))
-        for node in _with_views([root], schema)
+        for node in with_views([root], schema)
     )
 
 
@@ -125,11 +125,12 @@ def promises_order(root: tree.Node, schema: Schema | None) -> bool:
     """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
     return any(
         node.has(tree.OrderingTerm) or isinstance(node, tree.Unknown)
-        for node in _with_views([root], schema)
+        for node in with_views([root], schema)
     )
 
 
-def _with_views(nodes: Sequence[tree.Node], schema: Schema | None) -> Sequence[tree.Node]:
+def with_views(nodes: Sequence[tree.Node], schema: Schema | None) -> Sequence[tree.Node]:
+    """Return these nodes, and the definitions of the views that they may use."""
     if schema is None or not (views := schema.views):
         return nodes
     return reachable(

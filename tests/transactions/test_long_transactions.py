@@ -295,6 +295,7 @@ def test_old_rows_have_a_default_as_on_the_server(
 
 @pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
 @pytest.mark.parametrize("clock", ["CURRENT_TIMESTAMP", "julianday('NOW')", "strftime('%f')"])
+@pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
 def test_clock_of_a_trigger_is_no_conflict(
     one: Connection, other: Connection, oracle: sqlite3.Connection, clock: str
 ) -> None:

@@ -94,11 +94,12 @@ def test_an_old_dry_run_on_an_untracked_table_is_repeated(
     [
         "SELECT * FROM ages",
         "SELECT * FROM poorest ORDER BY random()",
-        "SELECT note FROM account",
-        "DELETE FROM account WHERE id = 1 RETURNING note",
+        "SELECT * FROM account",
+        "DELETE FROM account WHERE id = 1 RETURNING *",
         "SELECT * FROM pragma_query_only, pragma_page_count",
     ],
 )
+@pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
 def test_clocks_and_random_numbers_are_no_conflict(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, sql: str
 ) -> None:

@@ -84,6 +84,7 @@ def _execute(
     if kind is StatementKind.READ or is_plain:
         prepared = prepare(session, plan(statement, schema), rows, options, constant=True)
         refuse_sequence_read(transaction, prepared.completed)
+        transaction.history.provisional.check(prepared.completed, rows)
         show = read_plain_in if is_plain else read_in
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import GivenKeys, OwnKeys
+from pyrqlite._engine.transaction.provisional import ProvisionalValues
 from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
     NODE_ERRORS,
@@ -93,6 +94,7 @@ class History:
         self.seeds = Seeds()
         self._local: dict[Observation, None] = {}  # the observations that it has made
         self.keys = OwnKeys()
+        self.provisional = ProvisionalValues()
         # What `writes` change. The regions keep their order, so that a savepoint is a length.
         self._write_set: dict[Region, None] = {}
         self._written_tables: frozenset[str] = frozenset()
@@ -209,6 +211,13 @@ class History:
     def note_told(self, rowcount: int) -> None:
         """Note the count that the program is told of the last write."""
         self.writes[-1].rowcount = rowcount
+
+    def note_provisional(self, plan: Plan, rows: Sequence[Row]) -> None:
+        """Note where the last write, which had this plan and these values, has stored provisional values."""
+        write = self.writes[-1]
+        reads_clock = write.is_volatile and write.may_read_clock
+        cells = self.provisional.cells_of(plan, rows, reads_clock=reads_clock)
+        write.provisional = self.provisional.add(cells)
 
     def note_rowid(self, rowid: PendingRowid | None) -> None:
         """Note the rowid of the last write, if it is not known yet."""
@@ -544,6 +553,8 @@ class History:
         )
         self._followed_writes = min(self._followed_writes, savepoint.writes)
         if len(self.writes) > savepoint.writes:
+            for write in self.writes[savepoint.writes :]:
+                self.provisional.remove(write.provisional)
             del self.writes[savepoint.writes :]
             while len(self._write_set) > savepoint.write_set:
                 self._write_set.popitem()

@@ -11,6 +11,7 @@ from time import monotonic
 from typing import Any, Literal, NamedTuple
 
 from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.transaction.provisional import Cells
 from pyrqlite._plan.access import Access, FindAccess
 from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
 from pyrqlite._plan.regions import EVERYTHING, Region
@@ -212,6 +213,10 @@ class Write:
     is_volatile: bool = False
     # Its target, if such values cannot get there.
     steady_table: str | None = None
+    # False if the workspace has seen that its triggers read no clock.
+    may_read_clock: bool = True
+    # Where it was the first to store values that the commit replaces.
+    provisional: Cells = field(default_factory=dict)
 
     @property
     def changes_schema(self) -> bool:

@@ -45,6 +45,7 @@ def write_in(
         )
     if not rows:
         return Outcome(rowcount=0)
+    transaction.history.provisional.check(plan, rows)
     while True:
         keyed = yield from choose_keys(session, transaction, plan, rows)
         try:
@@ -56,6 +57,7 @@ def write_in(
         except IntegrityError:
             yield from transaction.check_consistent()
             raise
+    transaction.history.note_provisional(plan, rows)
     if 0 <= outcome.rowcount < len(rows):
         yield from transaction.check_consistent()
     return outcome

@@ -91,6 +91,7 @@ def write_locally(
             check_key_taken(keyed, error)
             raise error
         outcome = _outcome_of_write(attempt)
+        write.may_read_clock = bool(run.readings)
         write.local_key = attempt.rowid if attempt.shows_next_key else None
     write.find_access = _find_access(workspace, prepared, write.access)
     write.is_local = write.is_ordinary = True

@@ -1,0 +1,95 @@
+"""Times and random numbers from triggers, which the commit replaces."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, NotSupportedError, ProvisionalValueWarning
+from tests.transactions.clients import query
+
+pytestmark = pytest.mark.filterwarnings(
+    "ignore::pyrqlite.DeterminismWarning", "error::pyrqlite.ProvisionalValueWarning"
+)
+
+UPDATE = "UPDATE post SET title = 'new' WHERE id = 1"
+READ = "SELECT updated_at FROM post WHERE id = 1"
+
+
+@pytest.fixture(autouse=True)
+def posts(other: Connection) -> None:
+    other.executescript("""
+        CREATE TABLE post (id INTEGER PRIMARY KEY, title, updated_at, day AS (substr(updated_at, 1, 10)));
+        CREATE TABLE audit (title, token, updated_at DEFAULT CURRENT_TIMESTAMP);
+        CREATE VIEW recent AS SELECT id, updated_at FROM post;
+        INSERT INTO post VALUES (1, 'a', 'old'), (2, 'b', 'old');
+        CREATE TRIGGER touch AFTER UPDATE ON post WHEN new.updated_at = old.updated_at BEGIN
+            UPDATE post SET updated_at = strftime('%Y-%m-%d %H:%M:%f', 'now') WHERE id = new.id;
+        END;
+        CREATE TRIGGER log AFTER DELETE ON post BEGIN
+            INSERT INTO audit (title, token) VALUES (old.title, random());
+        END
+    """)
+
+
+@pytest.mark.parametrize(
+    ("then", "read"),
+    [
+        ("", READ),
+        ("", "SELECT day FROM post WHERE id = '1'"),
+        ("", "SELECT max(updated_at) FROM recent"),
+        ("", f"{UPDATE} RETURNING updated_at"),
+        ("", f"{UPDATE} AND updated_at = 'what was read'"),
+        ("UPDATE post SET id = 3 WHERE id = 1", "SELECT updated_at FROM post WHERE id = 3"),
+        ("INSERT INTO plain SELECT id, updated_at FROM post", "SELECT y FROM plain"),
+        ("INSERT INTO plain SELECT * FROM recent", "SELECT y FROM plain"),
+        ("INSERT INTO plain SELECT 1, z FROM (SELECT day AS z FROM post)", "SELECT y FROM plain"),
+        ("CREATE TABLE copy AS SELECT * FROM post", "SELECT updated_at FROM copy"),
+        ("ALTER TABLE post RENAME updated_at TO at", "SELECT at FROM post"),
+        ("DELETE FROM post WHERE id = 2", "SELECT token FROM audit"),
+        ("DELETE FROM post WHERE id = 2", "SELECT updated_at FROM audit"),
+    ],
+)
+def test_to_ask_for_one_is_an_error_and_loses_nothing(
+    one: Connection, then: str, read: str
+) -> None:
+    one.execute(UPDATE)
+    one.execute(then)
+    with pytest.raises(NotSupportedError, match="after the commit"):
+        one.execute(read)
+    one.commit()
+    assert ("new",) in query(one, "SELECT title FROM post")
+    one.execute(read)
+
+
+@pytest.mark.parametrize("columns", ["*", "p.id, p.title, p.updated_at, p.day"])
+def test_a_whole_row_comes_with_a_warning(one: Connection, columns: str) -> None:
+    one.execute(UPDATE)
+    with pytest.warns(ProvisionalValueWarning, match=r"post\.(updated_at|day)"):
+        [row] = query(one, f"SELECT {columns} FROM post AS p WHERE p.id = 1")
+    assert row[:2] == (1, "new")
+    one.commit()
+
+
+def test_other_rows_columns_and_tables_are_final(one: Connection) -> None:
+    for key in (1, 2):
+        assert query(one, "SELECT updated_at FROM post WHERE id = ?", key) == [("old",)]
+        one.execute("UPDATE post SET title = 'new' WHERE id = ? AND updated_at = 'old'", (key,))
+    assert query(one, "SELECT title FROM post") == [("new",), ("new",)]
+    assert query(one, "SELECT audit.updated_at FROM audit, post") == []
+    one.commit()
+
+
+def test_a_value_of_the_statement_is_final(one: Connection) -> None:
+    one.execute("UPDATE post SET updated_at = datetime('now', 'subsec') WHERE id = 1")
+    told = query(one, READ)
+    one.commit()
+    assert query(one, READ) == told
+
+
+def test_only_writes_that_are_kept_count(one: Connection) -> None:
+    one.execute("UPDATE post SET title = 'new' WHERE id = 2")
+    for sql in ("SAVEPOINT s", UPDATE, "ROLLBACK TO s"):
+        one.execute(sql)
+    assert query(one, READ) == [("old",)]
+    with pytest.raises(NotSupportedError):
+        one.execute("SELECT updated_at FROM post WHERE id = 2")
