@@ -12,10 +12,15 @@ from pyrqlite.errors import NotSupportedError
 
 Version = tuple[int, ...]
 
-# It needs no request of its own: it travels with the schema, or with a read that comes before that.
 # The SQLite of the oldest server that is supported. A program may rely on its features with every server.
 OLDEST_SQLITE = (3, 46, 1)
-CAPABILITIES_QUERY = "SELECT sqlite_version(), encoding FROM pragma_encoding"
+# It needs no request of its own: it travels with the schema, or with a read that comes before that.
+# A function that an extension has replaced is listed twice. Only its effect shows a replaced collation.
+CAPABILITIES_QUERY = (
+    "SELECT sqlite_version(), encoding, (SELECT group_concat(name, ' ') FROM ("
+    "SELECT name FROM pragma_function_list GROUP BY name HAVING min(builtin) < max(builtin)"
+    " UNION ALL SELECT 'nocase' WHERE char(228) = char(196) COLLATE NOCASE)) FROM pragma_encoding"
+)
 
 
 @dataclass(eq=False)
@@ -31,6 +36,8 @@ class Capabilities:
     sqlite_version: Version | None = None
     # Of the texts in the database: UTF-8, UTF-16le or UTF-16be. A restore may change it.
     encoding: str = "UTF-8"
+    # The built-in functions and collations, folded, that an extension of some node has replaced.
+    overridden: frozenset[str] = frozenset()
     # The values of the header X-Rqlite-Version that were noted.
     headers: set[str] = field(default_factory=set)
 
@@ -56,8 +63,9 @@ class Capabilities:
 
     def note_result(self, result: Result) -> None:
         """Learn from the result of CAPABILITIES_QUERY."""
-        [[version, self.encoding]] = result.check().values
+        [[version, self.encoding, overridden]] = result.check().values
         with self._lock:
+            self.overridden |= {*(overridden or "").split()}
             self.sqlite_version = _older(self.sqlite_version, version)
             self._derive()
 

@@ -33,8 +33,8 @@ SCHEMA_QUERIES: tuple[str, ...] = (
     "SELECT json_group_array(json_array(type, name, tbl_name, sql)) FROM main.sqlite_schema",
     f"SELECT json_array(schema_version, foreign_keys, ({SIZE_OF_TABLES}))"
     " FROM pragma_schema_version, pragma_foreign_keys",
-    "SELECT json_group_array(json_array(name, type, wr, strict)) FROM pragma_table_list"
-    " WHERE schema = 'main'",
+    "SELECT json_group_array(json_array(name, type, wr, strict, char(228) = char(196) COLLATE NOCASE))"
+    " FROM pragma_table_list WHERE schema = 'main'",
     'SELECT json_group_array(json_array(t.name, c.cid, c.name, c.type, c."notnull", c.dflt_value, c.pk,'
     " c.hidden)) FROM pragma_table_list AS t, pragma_table_xinfo(t.name, 'main') AS c"
     " WHERE t.schema = 'main' AND t.type = 'table'",
@@ -226,6 +226,7 @@ class Table:
     columns: tuple[Column, ...]
     indexes: tuple[Index, ...]
     triggers: tuple[Trigger, ...]
+    has_other_nocase: bool = False  # an extension has replaced this collation
 
     @cached_property
     def definition(self) -> tree.CreateTable | tree.CreateVirtualTable | tree.Unknown:
@@ -303,7 +304,8 @@ class Table:
 
     def collation(self, column: Column) -> str:
         """Return the collation that comparisons of the column use, in upper case; empty if it is not known."""
-        return self._collations.get(fold(column.name), "BINARY")
+        name = self._collations.get(fold(column.name), "BINARY")
+        return "" if self.has_other_nocase and name == "NOCASE" else name
 
     @cached_property
     def _generated_from(self) -> Mapping[str, frozenset[str]]:
@@ -557,8 +559,9 @@ def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> 
             tuple(columns_of.get(name, ())),
             tuple(indexes_of.get(name, ())),
             tuple(triggers.get(fold(name), ())),
+            bool(has_other_nocase),
         )
-        for name, kind, without_rowid, strict in listed
+        for name, kind, without_rowid, strict, has_other_nocase in listed
         if kind != "view"
     }
     return Schema(version, bool(enforces), tables, views, triggers, tracked, tuple(answers), size)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +13,7 @@ from django.db.models.functions import MD5, Sin
 
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
+from tests.extensions import build_extension
 from tests.rqlited import NodeOptions, running_node
 
 pytestmark = pytest.mark.rqlited
@@ -58,17 +57,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 def extensions(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with an extension that has regexp() and sin()."""
     folder = tmp_path_factory.mktemp("extensions")
-    source = folder.with_suffix(".c")
-    source.write_text(SOURCE)
-    compiler = shutil.which("cc")
-    if compiler is None:
-        pytest.skip("there is no C compiler")
-    command = [compiler, "-shared", "-fPIC", str(source), "-o", str(folder / "some.so"), "-lm"]
-    made = subprocess.run(command, check=False, capture_output=True, text=True)
-    if "sqlite3ext.h" in made.stderr:
-        pytest.skip("the headers of SQLite are not here")
-    assert made.returncode == 0, made.stderr
-    return folder
+    return build_extension(SOURCE, folder)
 
 
 @pytest.fixture

@@ -30,6 +30,8 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.local_read import Columns, plain_columns
+from pyrqlite._plan.overrides import used_override
+from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
@@ -110,6 +112,13 @@ class NodeFile:
                 return None  # a comparison with a TEXT column makes a text of it
         return self._verdict(query.original.text).columns or self._run(
             self._find_columns, query, opens=True
+        )
+
+    def may_use(self, query: Query, overridden: frozenset[str]) -> bool:
+        """Return whether a query may depend on one of these functions and collations."""
+        schema = self._schema
+        return schema is None or bool(
+            used_override(ReadPlan.of(query.original, schema), overridden)
         )
 
     def read(

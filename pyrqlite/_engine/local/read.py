@@ -15,6 +15,7 @@ from pyrqlite._engine.local.node_file import Known, NodeFile
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan.regions import ANYTHING
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.io import (
     Flow,
@@ -48,6 +49,9 @@ def read_local(
     file = local.file
     columns = None if file is None else file.columns_of(query)
     if file is None or columns is None or not local.knows_clock():
+        return None
+    overridden = session.database.capabilities.overridden
+    if overridden and file.may_use(query, overridden):
         return None
     time = session.database.clock.latest
     known = Known(local.database, time if options.at_least is None else max(time, options.at_least))
@@ -131,8 +135,14 @@ def _ask_clock(session: Session, local: FileFreshness) -> Flow[None]:
 
 def _leader_clock(session: Session) -> Flow[tuple[int, int]]:
     for _ in range(2):
-        answer = yield from send_query(session, [versions.DATABASE_AND_CLOCK], "linearizable")
+        capabilities = session.database.capabilities
+        asked = [CAPABILITIES_QUERY] if capabilities.sqlite_version is None else []
+        answer = yield from send_query(
+            session, [versions.DATABASE_AND_CLOCK, *asked], "linearizable"
+        )
         number, time = answer.results[0].check().values[0]
+        if asked:
+            capabilities.note_result(answer.results[1])
         if number:
             break
         naming = versions.name_database(secrets.randbits(53) + 1)

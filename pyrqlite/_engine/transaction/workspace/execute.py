@@ -18,7 +18,8 @@ from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.journal import Run
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.access import DEFINITION, Access, FindAccess
-from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.overrides import used_override
+from pyrqlite._plan.plan import Plan, ReadPlan
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._plan.workspace.old_servers import check_for_old_server
 from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, plan_on_new_tables
@@ -108,6 +109,10 @@ def define_locally(
     if session.has_conflicted:  # perhaps since the server refuses this statement
         raise NeedsServer("the last transaction has had a conflict")
     workspace = transaction.workspace(prepared.schema)
+    if workspace.overridden:  # it was planned without the transaction's own tables
+        is_later = transaction.history.changes_schema
+        schema = (yield from transaction.own_schema()) if is_later else workspace.schema
+        _check_overrides(workspace, prepared.completed.of(write.definition, schema))
     workspace.raise_limits(transaction.dry_runs.rows)
     yield from transaction.abort_on_conflict(workspace.define(write.definition))
     write.items = [item(write.definition.text, prepared.values)]
@@ -124,6 +129,7 @@ def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace
     workspace, history = transaction.workspace(prepared.schema), transaction.history
     schema = (history.changes_schema and prepared.schema) or workspace.schema
     plan = prepared.completed.of(prepared.frozen, schema)
+    _check_overrides(workspace, plan)
     if workspace.has_old_server:
         check_for_old_server(prepared.frozen.tree, schema, plan.used_names, prepared.rows)
     if not isinstance(plan.workspace, str):
@@ -133,6 +139,11 @@ def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace
         if plan.access.wide.tables <= whole:
             return workspace, plan_on_new_tables(prepared.frozen, schema)
     raise NeedsServer(plan.workspace)
+
+
+def _check_overrides(workspace: Workspace, plan: Plan) -> None:
+    if name := used_override(plan, workspace.overridden):
+        raise NeedsServer(f"an extension of the server has replaced {name}")
 
 
 def _find_access(workspace: Workspace, prepared: Prepared, access: Access) -> FindAccess:

@@ -71,6 +71,7 @@ class Workspace:
         self._session, self._history = session, history
         self.schema = self._equal_schema = schema
         self._layouts, self._encoding = layouts_of(schema), session.database.capabilities.encoding
+        self.overridden = session.database.capabilities.overridden
         # The time of the last request; None before the first.
         self.time: int | None = None
         self._fetched: dict[Cover, Fetched] = {}

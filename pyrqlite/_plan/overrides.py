@@ -1,0 +1,40 @@
+"""Find what only the server can compute, since an extension has replaced a built-in function or NOCASE."""
+
+from __future__ import annotations
+
+from pyrqlite._plan.plan import Plan
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+
+
+def used_override(plan: Plan, overridden: frozenset[str]) -> str | None:
+    """Return one of these names that a statement or the definitions of its tables may use; else None."""
+    if not overridden or plan.schema is None:
+        return None
+    used = _operations(plan.statement.tree)
+    for name in plan.used_names | plan.access.wide.tables:
+        used |= plan.schema.keep(_operations_of, plan.schema, name)
+    return min(used & overridden, default=None)
+
+
+def _operations_of(schema: Schema, name: str) -> set[str]:
+    nodes: list[tree.Node | None] = [each.definition for each in schema.triggers_on(name)]
+    if table := schema.table(name):
+        nodes += [table.definition, *(index.definition for index in table.indexes)]
+    elif view := schema.view(name):
+        nodes.append(view.definition)
+    return set[str]().union(*(_operations(node) for node in nodes if node))
+
+
+def _operations(root: tree.Node) -> set[str]:
+    """Return the functions, operators and collations in a node, folded."""
+    found = set()
+    for node in root.walk(tree.Node):
+        match node:
+            case tree.Call(word) | tree.Like(operator=word) | tree.Binary(operator=word):
+                found.add(word.lower())
+            case tree.Collate(_, name) | tree.Collation(name):
+                found.add(name.folded)
+            case tree.Unknown(names=names):
+                found.update(name.folded for name in names)
+    return found

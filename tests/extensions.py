@@ -1,0 +1,24 @@
+"""Compile extensions of SQLite for a server under test."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+
+def build_extension(code: str, folder: Path) -> Path:
+    """Compile C code into an empty folder, and return that. Without the tools, skip the test."""
+    source = folder.with_suffix(".c")
+    source.write_text(code)
+    compiler = shutil.which("cc")
+    if compiler is None:
+        pytest.skip("there is no C compiler")
+    command = [compiler, "-shared", "-fPIC", str(source), "-o", str(folder / "some.so"), "-lm"]
+    made = subprocess.run(command, check=False, capture_output=True, text=True)
+    if "sqlite3ext.h" in made.stderr:
+        pytest.skip("the headers of SQLite are not here")
+    assert made.returncode == 0, made.stderr
+    return folder
