@@ -74,7 +74,7 @@ def write(
 def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:
     """Apply a write as the cached schema demands."""
     # Once the table of reserved keys exists, inserts have to avoid those.
-    expected = expected_definitions(plan.schema, plan.used_names | {ROW_KEYS})
+    expected = expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
     # Nobody would hear that the assertion of a queued write has failed.
     if options.queue and (yield from has_changed(session, expected)):
         raise OldSchemaError

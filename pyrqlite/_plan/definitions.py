@@ -7,6 +7,7 @@ has no hash function, so the texts themselves are sent: only those of the tables
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -18,6 +19,9 @@ from pyrqlite._sql.statement import Statement
 
 # It stands for bytes that are not UTF-8, so such a text is never equal to the stored one.
 _REPLACEMENT = "\ufffd"
+# Before a name, it stands for the foreign keys with actions that refer to this table. No name has a NUL.
+CHILDREN_OF = "\0"
+_WORD = re.compile("[a-z0-9_]*")
 
 
 class Fingerprint(NamedTuple):
@@ -60,6 +64,8 @@ def fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
 
 
 def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
+    parents = {name for name in names if name.startswith(CHILDREN_OF)}
+    names -= parents
     tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
     texts = [text for name in tables for text in schema.texts_of(name)]
     own = [text for text in texts if text.startswith(INTERNAL_PREFIX)]  # known by their names
@@ -81,8 +87,34 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
         # Any table may have become a child of a written one. To send all definitions would cost too much.
         differs = f"{differs} OR ({SIZE_OF_TABLES}) != ?"
         values = (*values, schema.size_of_tables)
+    if parents and (actions := _new_actions(schema, parents)):
+        differs, values = f"{differs} OR {actions.differs}", (*values, *actions.values)
     return Fingerprint(differs, values)
 
 
 def _literals(names: Iterable[str]) -> str:
     return ",".join(map(quote_text, names))
+
+
+def _new_actions(schema: Schema, parents: set[str]) -> Fingerprint | None:
+    """Return the condition that an unknown table may have CASCADE or SET for one of these parents.
+
+    The size would not tell: RESTRICT is as long as SET NULL. A new key without an action can only fail a write.
+    """
+    # This part of a name is the same in all quotes.
+    words = sorted({max(_WORD.findall(name), key=len) for name in parents})
+    pattern = re.compile(f"(?>.*?references).*(?:{'|'.join(words)}).*(?:cascade|set)", re.DOTALL)
+    texts = (table.sql for table in schema.tables.values())
+    # The server must not find more than these. An extension may change what lower() does beyond ASCII.
+    known = [text for text in texts if pattern.match(text.lower()) or not text.isascii()]
+    if any(_REPLACEMENT in text for text in known):
+        return None
+    globs = [f"*references*{word}*{action}*" for word in words for action in ("cascade", "set")]
+    differs = one_line(f"""
+        EXISTS (
+            SELECT 1 FROM main.sqlite_schema
+            WHERE type = 'table' AND sql NOT IN ({",".join("?" * len(known))})
+                AND ({" OR ".join(["lower(sql) GLOB ?"] * len(globs))})
+        )
+    """)
+    return Fingerprint(differs, (*known, *globs))

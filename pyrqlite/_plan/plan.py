@@ -22,7 +22,7 @@ from pyrqlite._plan.columns import (
     with_long_reals,
 )
 from pyrqlite._plan.counts import Counts, appended_table, plan_counts
-from pyrqlite._plan.definitions import used_names
+from pyrqlite._plan.definitions import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
@@ -35,6 +35,7 @@ from pyrqlite._plan.ordinary import (
     table_of_certain_rows,
 )
 from pyrqlite._plan.packed_read import PackedRead, columns_query
+from pyrqlite._plan.regions import Partition
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.syntax import resolution
@@ -136,6 +137,18 @@ class Plan:
         if self.schema is None:
             return frozenset()
         return used_names(self.statement, self.schema, self.access.wide.written)
+
+    @cached_property
+    def asserted_names(self) -> frozenset[str]:
+        """The same, and the children of the tables in which it may delete rows or change keys."""
+        if self.schema is None or not self.schema.enforces_foreign_keys:
+            return self.used_names
+        wide = self.access.wide
+        return self.used_names | {
+            CHILDREN_OF + name
+            for name in wide.written
+            if Partition.by_existence(name).unspecified in wide.write_set
+        }
 
     @cached_property
     def workspace(self) -> WorkspacePlan | str:

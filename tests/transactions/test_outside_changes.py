@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import json
 import math
+import subprocess
+import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
 from pyrqlite._engine.transaction import commit
 from pyrqlite._plan.definitions import fingerprint
+from rqlite_embedded import EmbeddedServer, Options
 from tests.plain_http import PlainClient
+from tests.rqlited import NodeOptions
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
 from tests.unit.local_node import LocalNode
@@ -250,3 +256,54 @@ def test_a_reader_sees_one_schema(
             query(one, "SELECT c FROM t")
     else:
         assert query(one, "SELECT * FROM t") == rows
+
+
+def test_a_new_process_hides_no_restore_from_a_commit(
+    one: Connection,
+    other: Connection,
+    shell: PlainClient,
+    server: RunningServer,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 0)
+    other.execute("INSERT INTO t VALUES (1, 100, '')")
+    other.admin.backup(tmp_path / "backup")
+    other.execute("UPDATE t SET a = 50")
+    assert query(one, "UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a") == [(51,)]
+    assert "error" not in shell.send("POST", "/db/load", (tmp_path / "backup").read_bytes()).text
+    write = f"pyrqlite.connect({server.url!r}, autocommit=True).execute('DELETE FROM plain')"
+    subprocess.run([sys.executable, "-c", f"import pyrqlite; {write}"], check=True)
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
+def enforcing_url(request: pytest.FixtureRequest) -> Iterator[str]:
+    """A server that enforces foreign keys."""
+    if request.param == "rqlited":
+        yield request.getfixturevalue("rqlited_factory")(NodeOptions(foreign_keys=True)).url
+    else:
+        with EmbeddedServer(None, Options(fk=True)) as server:
+            yield server.url
+
+
+@pytest.mark.parametrize("write", ['DELETE FROM "a ""P"', 'REPLACE INTO "a ""P" VALUES (1)'])
+def test_a_new_action_of_the_same_length_is_noticed(enforcing_url: str, write: str) -> None:
+    child = (
+        'CREATE TABLE child (id REFERENCES [a "p] ON DELETE CASCADE); INSERT INTO child VALUES (1)'
+    )
+    with PlainClient(enforcing_url) as shell, closing(pyrqlite.connect(enforcing_url)) as client:
+        run(shell, 'CREATE TABLE [a "p] (id INTEGER PRIMARY KEY); INSERT INTO [a "p] VALUES (1)')
+        run(shell, "CREATE TABLE [a _p] (id INTEGER PRIMARY KEY); INSERT INTO [a _p] VALUES (1)")
+        run(shell, child.replace('"', "_"))
+        client.execute("INSERT INTO [a _p] VALUES (2)")
+        client.commit()
+        client.execute(write)
+        run(shell, f"DROP TABLE child; {child}")
+        with pytest.raises(SerializationError, match="schema"):
+            client.commit()
+        assert query(client, "SELECT * FROM child") == [(1,)]
+        client.execute(write)
+        client.commit()
+        assert query(client, "SELECT * FROM child") == []

@@ -18,8 +18,8 @@ READ = "SELECT updated_at FROM post WHERE id = 1"
 @pytest.fixture(autouse=True)
 def posts(other: Connection) -> None:
     other.executescript("""
-        CREATE TABLE post (id INTEGER PRIMARY KEY, title, updated_at, day AS (substr(updated_at, 1, 10)));
-        CREATE TABLE audit (title, token, updated_at DEFAULT CURRENT_TIMESTAMP);
+        CREATE TABLE post (id INTEGER PRIMARY KEY, title, updated_at TEXT, day AS (substr(updated_at, 1, 10)));
+        CREATE TABLE audit (title, token, updated_at TEXT DEFAULT CURRENT_TIMESTAMP);
         CREATE VIEW recent AS SELECT id, updated_at FROM post;
         INSERT INTO post VALUES (1, 'a', 'old'), (2, 'b', 'old');
         CREATE TRIGGER touch AFTER UPDATE ON post WHEN new.updated_at = old.updated_at BEGIN

@@ -169,7 +169,7 @@ def _schema(
         session.database.expire_schema()
     schema = yield from current_schema(session)
     if schema is not None and _looks_first(session, transaction, statement, schema):
-        expected = expected_definitions(schema, plan(statement, schema).used_names)
+        expected = expected_definitions(schema, plan(statement, schema).asserted_names)
         if (yield from has_changed(session, expected)):
             session.database.expire_schema()
             schema = yield from current_schema(session)

@@ -446,7 +446,7 @@ class History:
         if (old := self.schema) is not None and old is not schema:
             self.has_mixed_schemas |= any(
                 old.texts_of(name) != schema.texts_of(name) for name in self.used_names
-            ) or (schema.enforces_foreign_keys and old.size_of_tables != schema.size_of_tables)
+            ) or (schema.enforces_foreign_keys and old.user_objects != schema.user_objects)
             if self.has_mixed_schemas:
                 self._widen_reads(schema)
                 self.seeds = Seeds()  # their values would go into other columns
@@ -474,7 +474,7 @@ class History:
 
     def note_names(self, plan: Plan) -> None:
         """Note the definitions that a statement rests on."""
-        self.used_names |= plan.used_names
+        self.used_names |= plan.asserted_names
         kind = plan.statement.kind
         is_read = kind is StatementKind.READ or (
             kind is StatementKind.PRAGMA and shows_schema(plan.statement)
