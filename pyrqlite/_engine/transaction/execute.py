@@ -55,11 +55,17 @@ def execute_in(
             and transaction.status is Status.ACTIVE
             and transaction.shows_one_state()
         ):
-            yield from transaction.check_consistent()
+            yield from _check_one_state(transaction)
         raise
     if transaction.shows_one_state():
-        yield from transaction.check_consistent()
+        yield from _check_one_state(transaction)
     return outcome
+
+
+def _check_one_state(transaction: Transaction) -> Flow[None]:
+    if transaction.history.read_set.doubted:
+        yield from transaction.abort_on_conflict(transaction.check_premises())
+    yield from transaction.check_consistent()
 
 
 def _execute(

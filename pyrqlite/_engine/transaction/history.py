@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import GivenKeys, OwnKeys
+from pyrqlite._engine.transaction.premises import Premises
 from pyrqlite._engine.transaction.provisional import ProvisionalValues
 from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
@@ -81,6 +82,7 @@ class History:
         # The regions that the observations depend on, and the observations of each region.
         self.read_set = ReadSet()
         self._readers: dict[Region, dict[Observation, None]] = {}
+        self.premises = Premises(self.read_set)
         # The savepoints that are set, the innermost last.
         self.savepoints: list[Savepoint] = []
         # The last of `writes` that is DDL.

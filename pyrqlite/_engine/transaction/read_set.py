@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan.regions import EVERYTHING, Region
@@ -25,6 +25,9 @@ class ReadSet:
         # The regions of fetched rows, of which the program may not have seen anything, and the newer ones.
         self.watched: dict[Region, int] = {}
         self.outdated: set[Region] = set()
+        # The regions of premises, and the newer ones.
+        self.assumed: dict[Region, int] = {}
+        self.doubted: set[Region] = set()
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
         self._valid_until = 0  # no region has changed between its own time and this one
         self._last_read = 0
@@ -37,7 +40,7 @@ class ReadSet:
     @property
     def is_empty(self) -> bool:
         """Whether a probe would ask for nothing."""
-        return not (self.times or self.watched)
+        return not (self.times or self.watched or self.assumed)
 
     def is_current(self, time: int) -> bool:
         """Return whether a read at this time is known to hold at the time of the latest one."""
@@ -45,7 +48,7 @@ class ReadSet:
 
     def add(self, regions: Mapping[Region, int], time: int) -> None:
         """Add the regions of a read at this time. A region keeps the earliest of its versions."""
-        self._valid_until = time if self.is_empty else min(self._valid_until, time)
+        self._valid_until = min(self._valid_until, time) if self.times or self.watched else time
         self._last_read = max(self._last_read, time)
         self._note(self.times, regions)
 
@@ -58,6 +61,15 @@ class ReadSet:
         if not self.outdated.isdisjoint(regions):
             self._valid_until = min(self._valid_until, *regions.values())
         self._note(self.times, regions)
+
+    def assume(self, regions: Iterable[Region], time: int) -> None:
+        """Have probes ask for the regions of a premise that holds at this time."""
+        self._note(self.assumed, dict.fromkeys(regions, time))
+
+    def reassume(self, regions: Collection[Region], time: int) -> None:
+        """Note that all premises of these regions were looked at again, at this time."""
+        self.assumed.update(dict.fromkeys(regions, time))
+        self.doubted.difference_update(regions)
 
     def _note(self, times: dict[Region, int], regions: Mapping[Region, int]) -> None:
         for region, version in regions.items():
@@ -75,8 +87,8 @@ class ReadSet:
     def probe(self) -> Item:
         """Return the query for what has changed since the set was last confirmed."""
         ranges = self._partitions
-        if max(len(self.times), len(self.watched)) <= _MOST_LISTED:
-            names = [*map(str, self.times | self.watched)]
+        if max(len(self.times), len(self.watched), len(self.assumed)) <= _MOST_LISTED:
+            names = [*map(str, self.times | self.watched | self.assumed)]
             if len(names) <= _MOST_LISTED:
                 ranges = dict(zip(names, names, strict=True))
         return versions.changed_since(self._valid_until, ranges)
@@ -89,6 +101,7 @@ class ReadSet:
             self.outdated.add(EVERYTHING)
             return [EVERYTHING]
         self.outdated.update(name for name, n in result.values if n > self.watched.get(name, n))
+        self.doubted.update(name for name, n in result.values if n > self.assumed.get(name, n))
         newer = [Region(name) for name, n in result.values if n > self.times.get(name, n)]
         if not newer:
             self._valid_until = max(self._valid_until, time)

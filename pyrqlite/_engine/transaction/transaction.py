@@ -23,7 +23,7 @@ from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.lock_queue import named_lock
 from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import Write
+from pyrqlite._engine.transaction.steps import Write, conflict
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.plan import WritePlan
@@ -298,7 +298,7 @@ class Transaction:
         read_set = self.history.read_set
         return (
             [read_set.probe()]
-            if read_set.watched or (read_set.times and self.shows_one_state())
+            if read_set.watched or (not read_set.is_empty and self.shows_one_state())
             else []
         )
 
@@ -315,6 +315,15 @@ class Transaction:
             except SerializationError as error:
                 yield from self.abort(error)
                 raise
+
+    def check_premises(self) -> Flow[None]:
+        """Raise SerializationError if others are known to have made an earlier INSERT impossible."""
+        broken = yield from self.history.premises.take_broken(self._session)
+        for premise in broken:
+            if premise.statement is not None:
+                raise conflict(premise.statement, frozenset())
+        if broken and self.history.workspace is not None:
+            yield from self.history.workspace.refresh()  # REPLACE, say, succeeds all the same
 
     def lock_name(self, name: str) -> Flow[None]:
         """Wait for a lock that the program has named."""

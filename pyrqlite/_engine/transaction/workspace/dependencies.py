@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.premises import Premise
 from pyrqlite._engine.transaction.steps import Observation
 from pyrqlite._engine.transaction.workspace.journal import Run
 from pyrqlite._engine.transaction.workspace.seeds import Fetched
@@ -52,6 +53,11 @@ class Dependencies:
         self._history.read_set.watch(regions, fetched.time)
         self._covers[cover] = _Watched(regions, fetched.time, bool(fetched.rows))
         self._watched[cover.table] |= regions
+        premises, schema = self._history.premises, self._history.schema
+        if not fetched.rows:
+            premises.add(Premise(cover, has_rows=False), regions, fetched.time)
+        elif schema and schema.enforces_foreign_keys and cover.columns in layout.keys:
+            premises.add(Premise(cover, has_rows=True), existence_of(layout, cover), fetched.time)
         self._oldest[cover.table] = min(fetched.time, self._oldest.get(cover.table, fetched.time))
 
     def forget_covers(self, time: int) -> None:

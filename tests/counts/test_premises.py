@@ -1,0 +1,78 @@
+"""If another client makes an earlier INSERT impossible, an explicit transaction shows nothing of that client."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, SerializationError
+from tests.transactions.clients import counting, query
+
+SCHEMA = """
+CREATE TABLE team (id INTEGER PRIMARY KEY AUTOINCREMENT, n INT);
+CREATE TABLE person (name TEXT PRIMARY KEY, team_id INT REFERENCES team);
+CREATE TABLE note (about);
+INSERT INTO team VALUES (1, 0);
+"""
+
+
+@pytest.fixture
+def other(url: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(SCHEMA)
+        yield connection
+
+
+@pytest.fixture
+def one(url: str, other: Connection) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.execute("BEGIN")
+        yield connection
+        connection.rollback()
+
+
+def test_a_new_row_does_not_get_the_children_of_its_twin(
+    one: Connection, other: Connection
+) -> None:
+    one.execute("INSERT INTO person VALUES ('ada', NULL)")
+    other.execute("INSERT INTO person VALUES ('ada', 1)")
+    other.execute("INSERT INTO note VALUES ('ada')")
+    with pytest.raises(SerializationError, match="INSERT INTO person"):
+        query(one, "SELECT * FROM note WHERE about = 'ada'")
+
+
+def test_the_same_for_a_reserved_key(one: Connection, other: Connection) -> None:
+    key = one.execute("INSERT INTO team (n) VALUES (1)").lastrowid
+    other.execute("INSERT INTO team VALUES (?, 2)", (key,))
+    other.execute("INSERT INTO note VALUES (?)", (key,))
+    with pytest.raises(SerializationError, match="INSERT INTO team"):
+        query(one, "SELECT * FROM note WHERE about = ?", key)
+
+
+def test_a_new_row_keeps_its_parent(one: Connection, other: Connection) -> None:
+    one.execute("INSERT INTO person VALUES ('ada', 1)")
+    other.execute("DELETE FROM team WHERE id = 1")
+    if query(other, "PRAGMA foreign_keys") == [(0,)]:
+        assert query(one, "SELECT * FROM team") == []
+    else:
+        with pytest.raises(SerializationError, match="INSERT INTO person"):
+            query(one, "SELECT * FROM team")
+
+
+def test_other_writes_cost_at_most_one_look(one: Connection, other: Connection) -> None:
+    key = one.execute("INSERT INTO team (n) VALUES (1)").lastrowid or 0
+    one.execute("INSERT INTO person VALUES ('ada', 1)")
+    query(one, "SELECT * FROM note")
+    other.execute("UPDATE team SET n = n + 1 WHERE id = 1")
+    sent = counting(one)
+    query(one, "SELECT * FROM note")
+    assert len(sent.requests) == 1
+    other.execute("INSERT INTO team VALUES (?, 2)", (key + 1024,))  # it has the same region
+    sent.requests.clear()
+    for _ in range(3):
+        query(one, "SELECT * FROM note")
+    assert len(sent.requests) == 3 + 1
+    one.commit()
