@@ -12,7 +12,7 @@ the same outcome for each of its steps.
 - A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
   cost each client one later conflict that names the schema.
 - A new key is higher than all keys that are there, except those that others have committed since the
-  transaction's first new key in that table.
+  transaction's first new key in that table. If ROLLBACK TO has undone its row, others may get it again.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY. Any other error that SQLite does not raise is a difference.
 """
@@ -40,6 +40,7 @@ class Model:
         self.has_met_outside_ddl = False  # during the open transaction
         self.may_have_old_schema = False
         self._events: list[Event] = []  # of the open transaction
+        self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
         self._first = 0  # the newest state when it began
         self._functions = (0, 0)  # of the connection when it began
         self._loaded: int | None = None  # the state on which the oracle has run `_events`
@@ -52,7 +53,7 @@ class Model:
         """Raise Difference if the outcome is wrong. Return whether the transaction has failed."""
         if not self._events:
             self._first, self._functions = self._newest, self.oracle.functions
-            self.has_met_outside_ddl = False
+            self.has_met_outside_ddl, self._undone = False, []
         if told.error == "SerializationError":
             self._judge_conflict(step, told)
             return True
@@ -60,6 +61,8 @@ class Model:
             self._judge_unknown(step, told)
             return False
         difference = self._explain(self._newest, step, told)
+        while difference and self._forget_reused_key(difference):
+            difference = self._explain(self._newest, step, told)
         if difference is None:
             self._judge_keys(step, told)
             self.knows_functions |= self.oracle.has_inserted_key
@@ -93,19 +96,37 @@ class Model:
             write, outcome = self._events[-1]
             if not (write.sql == step.rereads and outcome.rowcount):
                 return
-        if self.mode == "read committed" and step.sql.startswith("ROLLBACK TO") and not told.error:
-            self._forget_undone()
+        if step.sql.startswith("ROLLBACK TO") and not told.error:
+            if self.mode == "read committed":
+                self._forget(self._since_savepoint())
+            else:
+                self._undone.append(self._since_savepoint())
         self._events.append((step, told))
 
-    def _forget_undone(self) -> None:
+    def _since_savepoint(self) -> list[Event]:
         savepoints = []
         for place, (step, told) in enumerate(self._events):
             if step.sql.startswith("SAVEPOINT"):
                 savepoints.append(place)
             elif step.sql.startswith("RELEASE") and not told.error:
                 savepoints.pop()
-        del self._events[savepoints[-1] + 1 :]
+        return self._events[savepoints[-1] + 1 :]
+
+    def _forget(self, events: list[Event]) -> None:
+        self._events = [each for each in self._events if id(each) not in map(id, events)]
         self.knows_functions = False
+
+    def _forget_reused_key(self, difference: Difference) -> bool:
+        """Forget undone steps that SQLite cannot repeat, since another row has their automatic key now."""
+        for events in self._undone:
+            for step, _ in events:
+                taken = step.keys and f"UNIQUE constraint failed: {step.keys.table}.id'"
+                if taken and difference.detail.startswith(str(step)) and taken in difference.detail:
+                    self.counts["reused keys"] += 1
+                    self._undone.remove(events)
+                    self._forget(events)
+                    return True
+        return False
 
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]
