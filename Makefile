@@ -1,14 +1,27 @@
 # `make NAME` runs the environment NAME of tox.ini. Python, git and make are enough to start with.
 PYTHON ?= python3
-ENVIRONMENTS = demo logs test test-slow test-quick lint docs format benchmark oldest latest package constraints
+ENVIRONMENTS = test test-slow test-quick lint docs format benchmark oldest latest package constraints
 
-.PHONY: help clean programs $(ENVIRONMENTS)
+.PHONY: help clean demo logs programs $(ENVIRONMENTS)
 
 help: .venv-tox/installed
 	@.venv-tox/bin/tox list
 
 $(ENVIRONMENTS): .venv-tox/installed
 	.venv-tox/bin/tox run -e $@ -- $(ARGS)
+
+# tox reports Ctrl-C as a failure. So it only installs these two, and its output is shown only after an error.
+INSTALL = echo "Installing into .tox/$@ ..."; trap 'exit 0' INT; \
+	.venv-tox/bin/tox run -e $@ >.venv-tox/$@.log 2>&1 || { cat .venv-tox/$@.log; exit 1; }
+
+demo: .venv-tox/installed
+	@$(INSTALL)
+	exec .tox/demo/bin/python examples/demo.py $(ARGS)
+
+logs: .venv-tox/installed
+	@$(INSTALL)
+	cd examples && exec ../.tox/logs/bin/python -m logs run \
+		--url file:../.tox/logs.db --spool ../.tox/logs-spool --generate 20 $(ARGS)
 
 programs: .venv-tox/installed
 	.venv-tox/bin/tox run -m $@ -- $(ARGS)
