@@ -154,7 +154,7 @@ class Report:
         if self.untracked is None:
             yield "Writes of other programs could not be checked: a script or a change of the schema ran meanwhile."
         for name in self.untracked or ():
-            yield f"table {name}: another program writes it. Track it with `python -m pyrqlite track`."
+            yield f"table {name}: another program writes it. Track it with `pyrqlite track`."
         if len(self.nodes) < 2:
             yield "There is one node only: nothing to compare."
             return

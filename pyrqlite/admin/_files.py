@@ -18,12 +18,15 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 from pyrqlite._sql.script_file import ScriptFile, check_script
 from pyrqlite._transport.io import PIECE, LocalFailure
 from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size, is_sqlite
 from pyrqlite.errors import OperationalError, ProgrammingError
+
+if TYPE_CHECKING:
+    import apsw
 
 File = str | os.PathLike[str] | BinaryIO
 Progress = Callable[[int, int | None], object]
@@ -270,7 +273,7 @@ def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
                 ) from None
         elif regular:
             _check_no_journal(name)
-        source = _inspect(file, name, check=check)
+        source = inspect_source(file, name, check=check)
         if source.script is not None:
             file.seek(0)
             if source.script.skipped:
@@ -298,7 +301,8 @@ def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
         yield copy
 
 
-def _inspect(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
+def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
+    """Find out what a regular file holds. Raise ProgrammingError if it would do damage."""
     size = os.fstat(file.fileno()).st_size
     head = file.read(100)
     if not head:
@@ -328,20 +332,30 @@ def _check_no_journal(name: str) -> None:
             )
 
 
-def _check_sound(path: str, name: str) -> None:
-    """Raise ProgrammingError if the file is damaged: it would stop every node for good."""
+def open_database(path: str) -> closing[apsw.Connection]:
+    """Open a SQLite file to check it, or to read complete tables. This makes no file beside it."""
     import apsw
 
     uri = f"{Path(path).absolute().as_uri()}?immutable=1"
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+    database = apsw.Connection(uri, flags)
+    # Only the server may have a collation. With this stand-in, each row counts as greater than the one before.
+    database.collation_needed(lambda _, name: database.create_collation(name, lambda *_: 1))
+    return closing(database)
+
+
+def _check_sound(path: str, name: str) -> None:
+    """Raise ProgrammingError if the file is damaged: it would stop every node for good."""
+    import apsw
+
     try:
-        with closing(apsw.Connection(uri, flags)) as database:
+        with open_database(path) as database:
             found = (str(row[0]) for row in database.execute("PRAGMA quick_check").fetchall())
             problem = next((each for each in found if not each.startswith(_STALE_INDEX)), "ok")
     except apsw.SQLError as error:
         raise ProgrammingError(
             f"{name} cannot be checked for damage ({error}): nothing was sent. If it needs an extension that the "
-            "server has, load it with check=False."
+            "server has, load it with check=False (--no-check)."
         ) from error
     except apsw.Error as error:
         problem = str(error)

@@ -7,7 +7,7 @@ What a block is for can be read from the page itself:
 - `sh` is run. A server runs until the end of the page, or until another one takes its port.
 - `text` directly after that is what was printed.
 - `python` without a file is run; all of these blocks are one program.
-- `bash` is left to test_commands.py, which runs it or says why not; but `python -m pyrqlite cluster` in it
+- `bash` is left to test_commands.py, which runs it or says why not; but `pyrqlite cluster` in it
   starts three nodes.
 - If the paragraph before a block says "kill the leader", the leader is killed.
 
@@ -33,7 +33,7 @@ from tests.rqlited import free_port, wait_until
 
 _BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
 _FILE = re.compile(r"`([\w./-]+\.\w+)`")
-_CLUSTER = "python -m pyrqlite cluster"
+_CLUSTER = "pyrqlite cluster"
 _SERVER = re.compile(r"(uvicorn|rqlited|python manage.py runserver|python -m rqlite_embedded) ")
 _PORT = re.compile(r"\b(?:40[01]\d|8000)\b")
 
@@ -99,15 +99,15 @@ class Reader:
             assert printed is None or printed.strip() == text.strip(), printed
         elif step.language == "bash":
             if _CLUSTER in text:
-                self.start_cluster(3)
+                self.start_cluster(3, *(["-fk"] if "--fk" in text else []))
         elif step.file:
             self._write(self.folder / step.file.lstrip("/"), step.before, text)
         elif step.language == "python":
             exec(compile(text, step.before, "exec", dont_inherit=True), self.namespace)
 
-    def start_cluster(self, size: int) -> None:
+    def start_cluster(self, size: int, *flags: str) -> None:
         """Start nodes in place of those at the ports 4001, 4003 and 4005."""
-        self.cluster = self.stack.enter_context(LocalCluster(size))
+        self.cluster = self.stack.enter_context(LocalCluster(size, flags=flags))
         for written, node in zip(("4001", "4003", "4005"), self.cluster.nodes, strict=False):
             self.ports[written] = node.url.rpartition(":")[2]
 

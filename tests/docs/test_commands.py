@@ -41,7 +41,7 @@ NOT_RUN = {
 }
 # How a command begins, and what runs it.
 RUN_ELSEWHERE = {
-    "python -m pyrqlite cluster": "tests/integration/test_local_cluster.py",
+    "pyrqlite cluster": "tests/integration/test_local_cluster.py",
     "python examples/demo.py": "tests/integration/test_installation.py",
     "harlequin ": "test_harlequin",
     "curl -X DELETE http://host1": "test_repair",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -66,6 +67,7 @@ def test_example_runs_twice_and_tour_runs(clone: Path, tmp_path: Path) -> None:
     (tmp_path / "example.py").write_text(block("import pyrqlite"), encoding="utf-8")
     for _ in range(2):
         assert shell(activate + "python example.py", tmp_path) == "Sirius -1.46\n"
+    assert shell(f"'{clone}/.venv/bin/pyrqlite' --version", tmp_path).startswith("pyrqlite 3.")
     assert "rows read" in shell(activate + block("demo.py\n"), clone)
 
 
@@ -75,6 +77,26 @@ def test_tour_runs_on_three_nodes(clone: Path) -> None:
     with LocalCluster(3) as cluster:
         commands = block("demo.py http").replace("http://localhost:4001", cluster.nodes[0].url)
         assert "rows read" in shell(commands, clone)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("target", "started"), [("demo", "rows written"), ("logs", "http://")])
+def test_ctrl_c_is_not_a_failure(clone: Path, target: str, started: str) -> None:
+    # A run in the background of a shell ignores Ctrl-C, and so would its children.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    with subprocess.Popen(
+        ["make", target, f"PYTHON={sys.executable}"],
+        cwd=clone,
+        env={**os.environ, "PYTHONUNBUFFERED": "1"},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        start_new_session=True,
+    ) as make:
+        assert make.stdout is not None
+        assert any(started in line for line in make.stdout)
+        os.killpg(make.pid, signal.SIGINT)
+        assert not re.search(r"FAIL|Traceback|\*\*\*", make.stdout.read())
 
 
 def test_nothing_sends_users_to_the_older_package() -> None:

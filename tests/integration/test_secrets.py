@@ -24,7 +24,7 @@ import pyrqlite.aio
 from django_rqlite.client import DatabaseClient
 from django_rqlite.settings import connection_parameters
 from pyrqlite import InterfaceError, dbapi2, sqlite3
-from pyrqlite.__main__ import main
+from pyrqlite._cli import main
 from pyrqlite.admin import verify
 from pyrqlite.harlequin import RqliteAdapter
 from tests.integration.conftest import Files

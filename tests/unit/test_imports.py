@@ -27,6 +27,7 @@ EMBEDDED = {"rqlite_embedded", "apsw", "filelock", "httptools", "regex", "pytest
 OPTIONAL = {
     "pytest_plugin.py": {"pytest"},
     "opentelemetry.py": {"opentelemetry"},
+    "progress.py": {"tqdm"},
     "_arrow.py": {"pyarrow", "nanoarrow"},
     "harlequin.py": {"harlequin", "pyarrow"},
 }
@@ -192,7 +193,7 @@ def test_optional_modules_may_be_missing() -> None:
     assert finished.returncode == 0, finished.stderr
 
 
-LATER = {"urllib3", "requests", "asyncio", "ssl", "tenacity", "apsw", "rqlite_embedded"}
+LATER = {"urllib3", "requests", "asyncio", "ssl", "tenacity", "tqdm", "apsw", "rqlite_embedded"}
 
 
 @pytest.mark.parametrize(
@@ -201,8 +202,9 @@ LATER = {"urllib3", "requests", "asyncio", "ssl", "tenacity", "apsw", "rqlite_em
         ("from pyrqlite import *", set()),
         ("import pyrqlite; pyrqlite.connect('http://127.0.0.1:1')", {"urllib3", "ssl"}),
         ("from pyrqlite import dbapi2, aio", {"asyncio", "ssl", "urllib3"}),
+        ("import pyrqlite._cli", set()),
     ],
-    ids=["import", "connect", "aio"],
+    ids=["import", "connect", "aio", "command"],
 )
 def test_modules_are_loaded_when_they_are_used(statement: str, used: set[str]) -> None:
     script = f"{statement}; import sys; print(*({LATER!r} & set(sys.modules)))"

@@ -67,6 +67,17 @@ def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
     return ()
 
 
+def schema_causes(schema: Schema) -> tuple[Cause, ...]:
+    """Return the causes in the triggers, CHECKs and DEFAULTs of a schema."""
+    causes = [cause for each in schema.triggers.values() for cause in _of_triggers(each, schema)]
+    for table in schema.tables.values():
+        if table.check_sources:
+            causes.append(_cause("check", table.name))
+        local = (column for column in table.columns if column.default_source & Source.ZONE)
+        causes += (_cause("zone", table.name, column.name) for column in local)
+    return tuple(dict.fromkeys(causes))
+
+
 def extension_clocks(calls: Iterable[tree.Call]) -> list[Cause]:
     """Return a cause for each call that reads the clock of an extension."""
     return [

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 import pyrqlite
-from pyrqlite.__main__ import main
+from pyrqlite._cli import main
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 

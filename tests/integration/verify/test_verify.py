@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite.__main__ import main
+from pyrqlite._cli import main
 from pyrqlite.admin import Report, verify
 from tests.integration.verify.nodes import (
     change_file,

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from pyrqlite.__main__ import main
+from pyrqlite._cli import main
 from rqlite_embedded import EmbeddedServer
 
 
@@ -67,7 +67,10 @@ def test_backup_and_load(url: str, tmp_path: Path, capsys: pytest.CaptureFixture
     for form in ([], ["--vacuum", "--compress"], ["--format", "delete"]):
         file = str(tmp_path / "copy")
         assert main(["backup", url, file, *form]) == 0
-        assert capsys.readouterr().err == f"backup: {(tmp_path / 'copy').stat().st_size:,}\n"
+        assert (
+            capsys.readouterr().err
+            == f"The backup is complete: {Path(file).stat().st_size:,} bytes.\n"
+        )
         connection = pyrqlite.connect(url, autocommit=True)
         connection.execute("DELETE FROM t")
         connection.close()
@@ -105,9 +108,9 @@ def test_load_asks(
 def test_load_without_anybody_to_ask(
     url: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(sys, "stdin", Bytes())
+    monkeypatch.setattr(sys, "stdin", Bytes(b"DELETE FROM t;"))
     with pytest.raises(SystemExit) as caught:
-        main(["load", url, "copy.db"])
+        main(["load", url, "-"])
     assert caught.value.code == 2
     assert "--yes" in capsys.readouterr().err
 
@@ -115,9 +118,9 @@ def test_load_without_anybody_to_ask(
 def test_failures(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "bad.db").write_bytes(b"SQLite format 3\0 and so on")
     assert main(["load", url, str(tmp_path / "bad.db"), "--yes"]) == 1
-    assert capsys.readouterr().err.startswith("ProgrammingError: ")
+    assert "\nProgrammingError: " in capsys.readouterr().err
     assert main(["load", url, str(tmp_path / "absent"), "--yes"]) == 1
-    assert capsys.readouterr().err.startswith("FileNotFoundError: ")
+    assert "\nFileNotFoundError: " in capsys.readouterr().err
     assert main(["backup", url, str(tmp_path / "no" / "folder")]) == 1
     assert main(["backup", url, str(tmp_path / "x"), "--format", "sql", "--vacuum"]) == 1
     assert sorted(path.name for path in tmp_path.iterdir()) == ["bad.db"]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pyrqlite.__main__ import main
+from pyrqlite._cli import main
 from tests.unit.verify.fake import FakeCluster
 
 URL = "http://n1:4001"

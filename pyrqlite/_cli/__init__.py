@@ -1,0 +1,46 @@
+"""The command `pyrqlite`.
+
+To add a command, write a module with `add_commands`, and list it in `_MODULES`. Each call imports all of these
+modules. So a command imports what is slow or optional when it runs.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import sys
+from collections.abc import Sequence
+from typing import NoReturn
+
+import pyrqlite
+from pyrqlite._cli import backup, cluster, load, nodes, track, verify
+
+_MODULES = (cluster, nodes, verify, load, backup, track)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run one command; return 0 for success, 1 for failure, 130 after Ctrl-C. A wrong call exits with 2."""
+    parser = _Parser(prog="pyrqlite", description="Operate a cluster of rqlite.")
+    parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
+    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    for module in _MODULES:
+        module.add_commands(commands)
+    options = parser.parse_args(arguments)
+    try:
+        return int(options.run(options) or 0)
+    except (pyrqlite.Error, OSError) as error:
+        _report(f"{type(error).__name__}: {error}", error)
+        return 1
+    except KeyboardInterrupt as interrupt:
+        _report("Interrupted.", interrupt)
+        return 130
+
+
+def _report(message: str, error: BaseException) -> None:
+    print(message, *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        """Exit with the message, but without the URL that it may quote."""
+        super().error(re.sub(r"\S*(:\S.*@|:/)\S*", "URL", message))

@@ -1,0 +1,77 @@
+"""The commands that copy the database to a file."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import sys
+from contextlib import nullcontext
+
+from pyrqlite._cli.arguments import Commands, add_url_command, confirm, connect
+from pyrqlite._cli.progress import step
+from pyrqlite.errors import ProgrammingError
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    backup = add_url_command(commands, "backup", _backup, "copy the database to a file")
+    backup.add_argument("file", help="the file to write; - is the standard output")
+    backup.add_argument(
+        "--format", choices=("binary", "delete", "sql"), default="binary", help="default: binary"
+    )
+    backup.add_argument("--vacuum", action="store_true", help="leave out free pages (binary)")
+    backup.add_argument("--compress", action="store_true", help="compress it with gzip")
+    backup.add_argument("--table", action="append", default=[], help="only this table (sql)")
+    export = add_url_command(
+        commands,
+        "export",
+        _export,
+        "write a plain SQLite file, without the driver's tables and triggers",
+    )
+    export.add_argument("file", help="the file to write")
+    export.add_argument("--yes", action="store_true", help="replace the file if it exists")
+
+
+def _backup(options: argparse.Namespace) -> None:
+    # A bar would draw over a pager, and fill the mail of cron.
+    shown = step("Copying") if options.file != "-" and sys.stderr.isatty() else nullcontext()
+    with connect(options.url) as connection, shown as progress:
+        size = connection.admin.backup(
+            sys.stdout.buffer if options.file == "-" else options.file,
+            fmt=options.format,
+            vacuum=options.vacuum,
+            compress=options.compress,
+            tables=options.table,
+            progress=progress,
+        )
+    print(f"The backup is complete: {size:,} bytes.", file=sys.stderr)
+
+
+def _export(options: argparse.Namespace) -> int:
+    from pyrqlite._move.files import make_plain
+    from pyrqlite.admin._files import open_target, temporary_file
+
+    if options.file == "-":
+        options.parser.error("name a file")
+    # SQLite would apply the journal of the old file to the new one.
+    for suffix in ("-wal", "-journal"):
+        if os.path.exists(journal := os.path.realpath(options.file) + suffix):
+            raise ProgrammingError(
+                f"{journal} exists, so a program may be using this database: choose another name"
+            )
+    if os.path.exists(options.file) and not confirm(options, f"This replaces {options.file}."):
+        return 1
+    with (
+        connect(options.url) as connection,
+        open_target(options.file) as target,
+        temporary_file() as copy,
+    ):
+        with step("Reading the cluster") as progress:
+            connection.admin.backup(copy, progress=progress)
+        with step("Removing the driver's tables and triggers"):
+            make_plain(copy.name)
+            with open(copy.name, "rb") as plain:
+                shutil.copyfileobj(plain, target)
+    print(f"Wrote {options.file}, a plain SQLite file.")
+    return 0

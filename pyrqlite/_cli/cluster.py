@@ -1,0 +1,68 @@
+"""The command `cluster`."""
+
+from __future__ import annotations
+
+import argparse
+import atexit
+import contextlib
+import signal
+import sys
+import threading
+
+from pyrqlite._cli.arguments import Commands
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    cluster = commands.add_parser(
+        "cluster",
+        help="start a cluster on this machine, to try it out",
+        description="Start some rqlited on this machine, until you end the command. You can kill and restart them.",
+    )
+    cluster.add_argument("--nodes", type=int, default=3, help="how many nodes (default: 3)")
+    cluster.add_argument(
+        "--port", type=int, default=4001, help="port of the first node (default: 4001)"
+    )
+    cluster.add_argument(
+        "--dir", help="keep the data in this directory (default: remove it at the end)"
+    )
+    cluster.add_argument("--fk", action="store_true", help="enforce foreign keys")
+    cluster.set_defaults(run=_cluster)
+
+
+def _cluster(options: argparse.Namespace) -> int:
+    """Start a cluster, and kill or start the nodes that are typed in."""
+    from pyrqlite.local_cluster import LocalCluster
+
+    def end(number: int, frame: object) -> None:
+        signal.signal(number, signal.SIG_IGN)  # a shell sends it again
+        sys.exit(0)
+
+    signal.signal(signal.SIGTERM, end)
+    if sys.platform != "win32":
+        signal.signal(signal.SIGQUIT, end)
+    if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # not nohup
+        signal.signal(signal.SIGHUP, end)
+    cluster = LocalCluster(options.nodes, options.dir, options.port, ["-fk"] if options.fk else [])
+    # If the terminal is closed, reading fails first, and the signal may interrupt the cleanup.
+    atexit.register(cluster.stop)
+    with contextlib.suppress(KeyboardInterrupt), cluster:
+        print(f"Connect to {cluster.url}", flush=True)
+        while True:
+            leader = cluster.leader
+            for node in cluster.nodes:
+                role = "leader" if node == leader else ""
+                print(f"  {node.number}  {node.url}  {role if node.is_running else 'killed'}")
+            print(
+                "Type a number and Enter to kill or start that node. Enter shows who leads; q ends.",
+                flush=True,
+            )
+            typed = sys.stdin.readline()
+            if not typed:  # nobody can type: run until a signal comes
+                threading.Event().wait()
+            if typed.strip().lower() == "q":
+                return 0
+            for node in cluster.nodes:
+                if typed.strip() == str(node.number):
+                    node.kill() if node.is_running else node.start()
+    return 0

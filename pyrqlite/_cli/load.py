@@ -1,0 +1,53 @@
+"""The commands `load`, `boot` and `compare`."""
+
+from __future__ import annotations
+
+import argparse
+
+from pyrqlite._cli.arguments import Commands, add_url_command
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    load = add_url_command(
+        commands, "load", _load, "move a SQLite file to a cluster, or run a file of SQL"
+    )
+    boot = add_url_command(
+        commands, "boot", _load, "move a SQLite file of any size to a single node"
+    )
+    compare = add_url_command(
+        commands, "compare", _compare, "compare a cluster with a SQLite file, table by table"
+    )
+    compare.set_defaults(no_check=True)
+    for parser in (load, boot, compare):
+        parser.add_argument("file", help="it may be compressed with gzip; - is the standard input")
+    for parser in (load, boot):
+        parser.set_defaults(is_boot=parser is boot)
+        parser.add_argument(
+            "--yes", action="store_true", help="replace existing data, and do not ask"
+        )
+        parser.add_argument(
+            "--dry-run", action="store_true", help="only show what will matter on the cluster"
+        )
+        parser.add_argument(
+            "--allow-missing",
+            action="store_true",
+            help="load it even if the server lacks a function, collation or module",
+        )
+        parser.add_argument(
+            "--no-check",
+            action="store_true",
+            help="do not look for damage; a damaged file stops every node",
+        )
+
+
+def _load(options: argparse.Namespace) -> int:
+    from pyrqlite._cli.load_steps import load
+
+    return load(options)
+
+
+def _compare(options: argparse.Namespace) -> int:
+    from pyrqlite._cli.load_steps import compare
+
+    return compare(options)

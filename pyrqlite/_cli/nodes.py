@@ -1,0 +1,97 @@
+"""The commands that show and change the nodes of a cluster."""
+
+from __future__ import annotations
+
+import argparse
+import dataclasses
+import json
+
+from pyrqlite._cli.arguments import Commands, add_url_command, confirm, connect
+from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite.connection import Connection
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    nodes = add_url_command(commands, "nodes", _nodes, "list the nodes of a cluster")
+    nodes.add_argument("--json", action="store_true", help="print the list as JSON")
+    status = add_url_command(
+        commands, "status", _status, "print what a node reports about itself, as JSON"
+    )
+    status.add_argument("key", nargs="?", help="only this part, such as store.raft")
+    ready = add_url_command(commands, "ready", _ready, "check whether a node serves requests")
+    ready.add_argument("--sync", action="store_true", help="it must also have applied the log")
+    step_down = add_url_command(commands, "step-down", _step_down, "let another node lead")
+    step_down.add_argument("--to", metavar="ID", help="the new leader (default: any voter)")
+    remove = add_url_command(commands, "remove", _remove, "remove a node from the cluster")
+    remove.add_argument("id", help="the id of the node, as `pyrqlite nodes` shows it")
+    remove.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    snapshot = add_url_command(commands, "snapshot", _snapshot, "make a node take a snapshot")
+    snapshot.add_argument(
+        "--trailing-logs",
+        type=int,
+        default=0,
+        metavar="N",
+        help="how many entries of the log to keep",
+    )
+
+
+def _nodes(options: argparse.Namespace) -> int:
+    """Print the nodes; return 1 if one cannot be reached, or none leads."""
+    with connect(options.url) as connection:
+        found = connection.admin.nodes()
+    if options.json:
+        print(json.dumps([dataclasses.asdict(node) for node in found], indent=2))
+    else:
+        for node in found:
+            print(_described(node))
+    return 0 if all(n.reachable for n in found) and any(n.leader for n in found) else 1
+
+
+def _described(node: NodeInfo) -> str:
+    role = "leader" if node.leader else "voter" if node.voter else "read-only"
+    if not node.reachable:
+        return f"{node.id}  {role}  cannot be reached: {node.error or 'no answer'}"
+    took = "" if node.time is None else f"  {node.time * 1000:.1f} ms"
+    return f"{node.id}  {role}  {node.api_address or node.address}  {node.version or ''}{took}"
+
+
+def _status(options: argparse.Namespace) -> None:
+    with connect(options.url) as connection:
+        print(json.dumps(connection.admin.status(options.key), indent=2, ensure_ascii=False))
+
+
+def _first_node(connection: Connection) -> str | None:
+    """Return the first node of the URL, so that no other one answers in its place."""
+    options = connection.session.options
+    return None if options.is_embedded else str(options.nodes()[0])
+
+
+def _ready(options: argparse.Namespace) -> int:
+    with connect(options.url) as connection:
+        readiness = connection.admin.ready(sync=options.sync, node=_first_node(connection))
+    print(*readiness.checks, sep="\n")
+    return 0 if readiness else 1
+
+
+def _step_down(options: argparse.Namespace) -> None:
+    with connect(options.url) as connection:
+        connection.admin.step_down(options.to)
+    print("The leader has stepped down.")
+
+
+def _remove(options: argparse.Namespace) -> int:
+    with connect(options.url) as connection:
+        if not confirm(options, f"This removes the node {options.id} from the cluster."):
+            return 1
+        connection.admin.remove_node(options.id)
+    print(f"Removed the node {options.id}. If it still runs, stop it: its data gets old.")
+    return 0
+
+
+def _snapshot(options: argparse.Namespace) -> None:
+    with connect(options.url) as connection:
+        is_new = connection.admin.snapshot(
+            trailing_logs=options.trailing_logs, node=_first_node(connection)
+        )
+    print("The node has taken a snapshot." if is_new else "The log has nothing new.")
