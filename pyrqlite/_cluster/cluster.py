@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import time
+from collections import defaultdict
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.discovery import Probe, SingleFlight
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
+from pyrqlite._cluster.watchdog import AddressHealth
 from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.io import RequestKind
@@ -44,6 +46,7 @@ class Cluster:
         self._compares = isinstance(selector, Nearest) and len(self.nodes.seeds) > 1
         self.search: SingleFlight[Probe] = SingleFlight(_SEARCH_SECONDS)
         self.watch: SingleFlight[Probe] = SingleFlight(_SEARCH_SECONDS)
+        self.health = defaultdict[Node, AddressHealth](AddressHealth)
         self.update: SingleFlight[None] = SingleFlight(_SEARCH_SECONDS)
         self.next_update = float("inf")
         if self.discovery or self._compares:

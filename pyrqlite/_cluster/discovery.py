@@ -1,7 +1,7 @@
 """Who leads, and which nodes there are: several nodes are asked at once, each with a short deadline.
 
 Every node answers `/status` at once, even if the others are down. `/nodes` is asked of a leader that has just
-answered. If nodes may not tell their status, for want of a permission, they tell the leader by redirects.
+answered. If nodes may not tell their status, for want of a permission, a read shows which of them leads.
 """
 
 from __future__ import annotations
@@ -39,8 +39,6 @@ SECONDS = 0.9  # for all answers together
 MOST_ASKED = 16
 MOST_KNOWN = 64
 _PAUSE = 0.01
-# How long an old leader may be at a write.
-_OLD_LEADER_SECONDS = 4.0
 # How far a node's last write may be behind that of another node, and how long a node gets to catch up.
 _LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
 _STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
@@ -53,6 +51,10 @@ _NODES = Request(
     SECONDS,
     {"ver": "2", "nonvoters": True, "timeout": "500ms"},
 )
+# Only the leader answers it. A follower redirects, after it has asked the leader for its address.
+LEADER_READ = Request(
+    "POST", "/db/query", b'["SELECT 1"]', RequestKind.READ, SECONDS, wants_redirect=True
+)
 # What reading an answer raises if it is not rqlite's.
 _NOT_RQLITE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
@@ -64,8 +66,12 @@ class SingleFlight(Generic[T]):
 
     _lock: Any
 
-    def __init__(self, longest: float) -> None:
+    def __init__(self, longest: float, kept: float = 0.0) -> None:
         self._longest = longest  # seconds after which a flow counts as abandoned
+        self._kept = (
+            kept  # for so many seconds after a flow began, its result serves later callers too
+        )
+        self._kept_until = -float("inf")
         self._began: float | None = None
         self._finished = 0
         self._result: T | None = None
@@ -78,7 +84,9 @@ class SingleFlight(Generic[T]):
 
     def run(self, make: Callable[[], Flow[T]]) -> Flow[T | None]:
         """Return the result of `make()`, or of the flow that runs already; None if the call has no time to wait."""
-        finished = self._finished
+        finished, now = self._finished, time.monotonic()
+        if self._kept and now < self._kept_until:
+            return self._result
         while not self._start():
             try:
                 yield Sleep(_PAUSE)
@@ -90,6 +98,7 @@ class SingleFlight(Generic[T]):
             result = yield from make()
             with self._lock:
                 self._result, self._finished = result, self._finished + 1
+                self._kept_until = now + self._kept
             return result
         finally:
             self._began = None
@@ -222,6 +231,22 @@ class Probe:
                 self.statuses[node] = _status(node, outcome.body, time.monotonic() - seconds)
 
 
+class _ReadProbe(Probe):
+    """The answers to LEADER_READ, as statuses without ids and terms."""
+
+    def _add(self, result: SendResult) -> None:
+        super()._add(result)
+        node, outcome, seconds = result
+        if isinstance(outcome, Response) and node not in self.denied:
+            is_leader = outcome.status == 200 and b'"values"' in outcome.body
+            has_contact = is_leader or outcome.status == 301
+            self.note(node, is_leader, time.monotonic() - seconds if has_contact else 0.0)
+
+    def note(self, node: Node, is_leader: bool, contact_at: float) -> None:
+        """Note the role of a node, and when it has heard from a leader."""
+        self.statuses[node] = NodeStatus(node, "", is_leader, 0, contact_at, {"": None}, 0, None)
+
+
 def _term(cluster: Sequence[NodeStatus]) -> int:
     return max((status.term for status in cluster), default=0)
 
@@ -258,7 +283,9 @@ def _seconds(duration: object) -> float:
 
 def find_leader(cluster: Cluster) -> Flow[Probe]:
     """Search for the leader among the known nodes. Threads share one search."""
-    probe = yield from cluster.search.run(lambda: _probe_known(cluster, complete=False))
+    probe = yield from cluster.search.run(
+        lambda: probe_leader(cluster, cluster.nodes.known, complete=False)
+    )
     if probe is None:
         return Probe()
     if probe.leader is None:
@@ -266,36 +293,24 @@ def find_leader(cluster: Cluster) -> Flow[Probe]:
     return probe
 
 
-def is_worth_waiting(
-    cluster: Cluster, node: Node, kind: RequestKind, led: bool, sent_at: float
-) -> Flow[bool]:
-    """Return whether to go on waiting for `node`, which has not answered a request of this kind for a while.
-
-    `led` says whether the node was the known leader when the request was sent. The transports run this after one
-    second, and then at growing intervals. If the other nodes have a new leader and this one does not answer them
-    either, the request is given up. A write is left to a node that is only busy, but not for long if it leads no
-    more. A read goes to the new leader: a follower that cannot reach its leader may say nothing for a minute.
-    """
-    if len(cluster.nodes.known) == 1:
-        return True
-    probe = yield from cluster.watch.run(lambda: _probe_known(cluster, complete=True))
-    if probe is None:
-        return True
-    if not kind.led:
-        return node in probe.alive or not probe.alive
-    if probe.leader is None:
-        return True
-    if node in probe.alive and not kind.repeatable:
-        still_has_it = node in (probe.leader, cluster.nodes.proxy)
-        return still_has_it or time.monotonic() - sent_at < _OLD_LEADER_SECONDS
-    return led and probe.leader == node
-
-
-def _probe_known(cluster: Cluster, *, complete: bool) -> Flow[Probe]:
-    """Ask the known nodes for their status, and remember which one leads."""
-    probe = yield from _probe(cluster, cluster.nodes.known[:MOST_ASKED], complete=complete)
+def probe_leader(cluster: Cluster, asked: Sequence[Node], *, complete: bool = True) -> Flow[Probe]:
+    """Ask these nodes who leads, and remember it."""
+    asked = asked[:MOST_ASKED]
+    probe = yield from _probe(cluster, asked, complete=complete)
+    if probe.denied and not probe.statuses:
+        probe = yield from _probe_by_read(cluster, asked, probe.denied)
     if probe.leader is not None:
         cluster.nodes.set_leader(probe.leader)
+    return probe
+
+
+def _probe_by_read(cluster: Cluster, asked: Sequence[Node], alive: set[Node]) -> Flow[Probe]:
+    """Find the leader for a user without the permission `status`."""
+    probe = _ReadProbe(asked, alive, cluster.nodes.lost_at or 0.0)
+    yield SendAll([Send(node, LEADER_READ) for node in asked], SECONDS, probe.has_leader)
+    for node in alive - probe.alive:  # it waits for a leader that does not answer
+        probe.note(node, False, 0.0)
+    probe.alive |= alive
     return probe
 
 
@@ -363,15 +378,15 @@ def update_nodes(cluster: Cluster) -> Flow[None]:
 
 def _update_nodes(cluster: Cluster) -> Flow[None]:
     nodes = cluster.nodes
-    probe = yield from _probe_known(cluster, complete=True)
+    probe = yield from _probe(cluster, nodes.known[:MOST_ASKED], complete=True)
     leader = probe.leader
     if leader is None:
         return
+    nodes.set_leader(leader)
     nodes.end_proxy()
     if not cluster.discovery:
         return
-    results: list[SendResult] = yield SendAll([Send(leader, _NODES)], SECONDS, bool)
-    listed = _listed(results)
+    listed = yield from list_nodes(leader)
     if listed is None:
         return
     # The user's address of a node is kept, even if the node advertises another one.
@@ -400,8 +415,10 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
     )
 
 
-def _listed(results: Sequence[SendResult]) -> Mapping[str, NodeInfo] | None:
-    """Return the nodes that an answer to /nodes lists, by their ids; None if it has none."""
+def list_nodes(node: Node, *, has_own_socket: bool = False) -> Flow[Mapping[str, NodeInfo] | None]:
+    """Return the nodes that this one lists, by their ids; None if it does not."""
+    request = _NODES._replace(has_own_socket=has_own_socket)
+    results: list[SendResult] = yield SendAll([Send(node, request)], SECONDS, bool)
     for _, outcome, _ in results:
         if isinstance(outcome, Response) and outcome.status == 200:
             with suppress(InternalError, RecursionError):

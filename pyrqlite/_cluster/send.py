@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import time
-from functools import partial
 from typing import TYPE_CHECKING
 
-from pyrqlite._cluster.discovery import Probe, find_leader, identify, is_worth_waiting, update_nodes
+from pyrqlite._cluster.discovery import Probe, find_leader, identify, update_nodes
 from pyrqlite._cluster.retry_decision import (
     Action,
     FailedAttempt,
@@ -18,6 +17,7 @@ from pyrqlite._cluster.retry_decision import (
     request_error_text,
 )
 from pyrqlite._cluster.retry_policies import Retries
+from pyrqlite._cluster.watchdog import Watchdog
 from pyrqlite._protocol.errors import http_error, request_error
 from pyrqlite._transport.io import (
     DeadlineExceeded,
@@ -50,6 +50,8 @@ _MOST_REDIRECTS = 10
 _SHORT = 500
 # If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
 _ELECTION_SECONDS = 4.0
+# For so long a read is sent again to a load balancer that swallows it.
+_SWALLOWED_SECONDS = 6.0
 
 
 def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
@@ -69,14 +71,16 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         node = nodes.choose(kind)
     while True:
         is_forwarded = failover is not None and failover.proxy is not None
-        sent = request._replace(wants_redirect=False) if is_forwarded else request
+        sent = _forwarded(request) if is_forwarded else request
+        is_retry = failover is not None and failover.stalled_at is not None
+        watchdog = Watchdog(cluster, node, kind, is_forwarded, is_retry)
         try:
-            is_leader, now = node == nodes.leader, time.monotonic()
-            watch = partial(is_worth_waiting, cluster, node, kind, is_leader, now)
-            response: Response = yield Send(node, sent, watch)
+            response: Response = yield Send(node, sent, watchdog.is_worth_waiting)
         except TransportError as error:
             failed = classify_error(error)
         else:
+            if kind.led:
+                watchdog.health.note_leader(response)
             found = None
             # The error of a complete call is a short answer, also with the status 200.
             if response.status != 200 or (
@@ -92,9 +96,17 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
                     logger.debug("%s %s on %s: %s, %d bytes", sent.method, sent.target, *answer)
                 return response
             failed = found
-        if failover is None:
-            failover = _Failover(cluster, request)
+        failover = failover or _Failover(cluster, request)
+        if isinstance(failed.origin, NodeUnresponsive):
+            failover.note_stall(node, watchdog)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
+
+
+def _forwarded(request: Request) -> Request:
+    """Return the request for a node that passes it on to the leader."""
+    # After its own time-out, 30 s by default, rqlite 10 sends a slow write to the leader a second time.
+    parameters = {"timeout": "24h", **request.parameters}
+    return request._replace(wants_redirect=False, parameters=parameters)
 
 
 class _Failover:
@@ -107,6 +119,8 @@ class _Failover:
     def __init__(self, cluster: Cluster, request: Request) -> None:
         # Passes the request on to a leader that cannot be reached from here.
         self.proxy: Node | None = None
+        # When the first attempt was sent that a watchdog has given up.
+        self.stalled_at: float | None = None
         self._cluster = cluster
         self._nodes = cluster.nodes
         self._request = request
@@ -114,6 +128,7 @@ class _Failover:
         self._attempts: list[Attempt] = []
         self._broken: list[Node] = []  # once for each connection that failed
         self._timed_out: list[Node] = []
+        self._stalls = 0
         self._redirects = 0
         self._response: Response | None = None  # the last one that did not end the call
         self._probe: Probe | None = None  # the last search for the leader
@@ -140,6 +155,14 @@ class _Failover:
             return proxy.node
         return (yield from self.next_round())
 
+    def note_stall(self, node: Node, watchdog: Watchdog) -> None:
+        """Note that the watchdog has given up an attempt."""
+        self._stalls += 1
+        if self.stalled_at is None:
+            self.stalled_at = watchdog.sent_at
+        if watchdog.is_address_down:
+            self._nodes.mark_failed(node, timed_out=True)
+
     def next_node(self, node: Node, failed: FailedAttempt) -> Flow[Node | None]:
         """Return the node to ask after `node` has failed, or None if this round is over.
 
@@ -161,6 +184,8 @@ class _Failover:
             if len(self._timed_out) > 1:
                 # One node may hang. If two need too long, the request does: the next one would, too.
                 raise self._timeout_error() from origin
+            if isinstance(origin, NodeUnresponsive) and self._nodes.known == [node]:
+                return self._same_address(node, origin)
             # A connection that broke may have been an old one: the node gets a second chance.
             is_old = origin.sent and not origin.timed_out and self._asked(node) == 1
             return self._another() or (node if is_old and not self._is_searching else None)
@@ -177,16 +202,26 @@ class _Failover:
         self._may_wait |= action is Action.WAIT
         return self._another()
 
+    def _same_address(self, node: Node, error: NodeUnresponsive) -> Node:
+        """Return the only address for another attempt, if other nodes answer there."""
+        assert self.stalled_at is not None
+        is_late = self._stalls > 1 and time.monotonic() - self.stalled_at > _SWALLOWED_SECONDS
+        if is_late or self._nodes.has_timed_out(node):
+            raise self._error() from error
+        return node
+
     def _asked(self, node: Node) -> int:
         return sum(attempt.node == str(node) for attempt in self._attempts)
 
     def _note_broken(self, node: Node, error: TransportError) -> None:
         self._cluster.update_soon()
+        if isinstance(error, NodeUnresponsive) and self._nodes.known == [node]:
+            return  # there is no other way to find
         if self.proxy is not None:
             self._nodes.end_proxy()
             self.proxy = None
         if isinstance(error, (NodeUnresponsive, NodeSkipped)):
-            # The probe that ended the wait has already updated the pool.
+            # The watchdog has already updated the pool.
             if node == self._nodes.leader:
                 self._tried.discard(node)  # it leads by now
             return
@@ -238,6 +273,8 @@ class _Failover:
                 return probe.leader
             if probe.followers:
                 return probe.followers[0]
+            if self._stalls and not probe.alive:
+                raise self._error()  # each of the others would take as long
             if not probe.statuses:
                 break
             self._may_wait = True
@@ -286,7 +323,8 @@ class _Failover:
             self._nodes.unset_leader(leader)
             return None  # the nodes only point to one another
         is_trusted = self._nodes.is_trusted(leader)
-        if not self._nodes.is_in_backoff(leader):
+        is_silent = is_trusted and self._hears_leader(node) and self._nodes.has_timed_out(leader)
+        if not is_silent and not self._nodes.is_in_backoff(leader):
             if not is_trusted:
                 return (yield from self._follow_unknown(node, leader))
             self._nodes.end_proxy()

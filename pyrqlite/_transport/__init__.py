@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import socket
 import struct
 import time
 from collections.abc import Mapping
@@ -20,8 +22,18 @@ if TYPE_CHECKING:
 
 # SO_LINGER: the socket is closed by a reset, and the kernel sends nothing more.
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)
-# If a node does not answer for so many seconds, the driver asks the other nodes who leads.
-FIRST_PROBE = 1.0
+# While a node does not answer, the request's watch is called at this interval, in seconds.
+PROBE_INTERVAL = 1.0
+# A socket that was idle for longer is not used again: something on the way may have forgotten it.
+MAX_IDLE_SECONDS = 15.0
+# The kernel ends a connection after 7 seconds without an acknowledgement. A busy node's kernel still sends those.
+_KEEPALIVE = {
+    "TCP_KEEPIDLE": 3,
+    "TCP_KEEPALIVE": 3,  # the same on macOS
+    "TCP_KEEPINTVL": 1,
+    "TCP_KEEPCNT": 4,
+    "TCP_USER_TIMEOUT": 7000,
+}
 
 
 class Transport(Protocol):
@@ -114,14 +126,27 @@ def innermost(error: BaseException) -> BaseException:
     return error if inner is None else innermost(inner)
 
 
-def next_probe_delay(waited: float, timeout: float | None) -> float:
-    """Return how many seconds to wait before the other nodes are asked, after `waited` seconds without a response.
+def keep_alive(sock: socket.socket) -> None:
+    """Have the kernel notice if the packets of this socket are dropped, as far as the system can."""
+    with contextlib.suppress(OSError):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in _KEEPALIVE.items():
+            if hasattr(socket, name):
+                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
-    The pauses grow: each is half as long as the time so far. Raises TimeoutError after `timeout` seconds.
+
+def is_timeout(error: BaseException) -> bool:
+    """Return whether the driver's own time is over. If the kernel gives up a connection, the error has a number."""
+    return isinstance(error, TimeoutError) and error.errno is None
+
+
+def next_probe_delay(waited: float, timeout: float | None) -> float:
+    """Return in how many seconds to call the watch, after `waited` seconds without a response.
+
+    Raises TimeoutError after `timeout` seconds.
     """
-    pause = max(FIRST_PROBE, waited / 2)
     if timeout is None:
-        return pause
+        return PROBE_INTERVAL
     if waited >= timeout:
         raise TimeoutError
-    return min(pause, timeout - waited)
+    return min(PROBE_INTERVAL, timeout - waited)

@@ -20,7 +20,15 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib3.util import wait_for_read
 
 from pyrqlite._forks import cached_property
-from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, next_probe_delay, reason
+from pyrqlite._transport import (
+    MAX_IDLE_SECONDS,
+    RESET_ON_CLOSE,
+    TransportOptions,
+    is_timeout,
+    keep_alive,
+    next_probe_delay,
+    reason,
+)
 from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (
     AnswerLost,
@@ -57,6 +65,8 @@ class AsyncioTransport:
         """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
         if request.upload is not None or request.download is not None:
             return await self._send_in_thread(node, request)
+        if request.has_own_socket:
+            return await self._send(node, request)
         limit = self._limits[node]
         await limit.acquire(request.until)
         try:
@@ -68,7 +78,8 @@ class AsyncioTransport:
             limit.release()
 
     async def _send(self, node: Node, request: Request) -> Response:
-        connection = self._take_idle(node) or await self._connect(node, request)
+        kept = None if request.has_own_socket else self._take_idle(node)
+        connection = kept or await self._connect(node, request)
         body = request.body or b""
         head = (
             f"{request.method} {request.target} HTTP/1.1\r\nHost: {node.netloc}\r\n"
@@ -78,16 +89,20 @@ class AsyncioTransport:
             answer = await connection.send(
                 head.encode("latin-1") + body, request.timeout, request.watch
             )
-        except (OSError, InvalidResponse) as error:
+        except (OSError, InvalidResponse, NodeUnresponsive) as error:
             connection.reset()
-            timed_out = isinstance(error, TimeoutError)
-            raise AnswerLost(
-                reason(error, "answer", request.timeout), timed_out=timed_out
-            ) from error
+            # What has happened to one socket has often happened to all.
+            while not request.has_own_socket and (other := self._take_idle(node)):
+                other.close()
+            if isinstance(error, NodeUnresponsive):
+                raise
+            text = reason(error, "answer", request.timeout)
+            raise AnswerLost(text, timed_out=is_timeout(error)) from error
         except BaseException:
             connection.reset()
             raise
-        if answer.reusable and connection.has_sent_all and not self._closed:
+        is_reusable = answer.reusable and connection.has_sent_all and not request.has_own_socket
+        if is_reusable and not self._closed:
             self._idle.setdefault(node, []).append(connection)
         else:
             connection.close()
@@ -307,12 +322,12 @@ class _LoopConnection(asyncio.Protocol):
                     # If the kernel gives up a connection, it raises this class too.
                     if watch is None or not self._is_open:
                         raise
-                    await self._ask_others(timeout, watch)
+                    await self._ask_watch(timeout, watch)
         finally:
             self._waiter = None
 
-    async def _ask_others(self, timeout: float | None, watch: Watch) -> None:
-        """Ask the other nodes whether to go on waiting; raises TimeoutError or NodeUnresponsive."""
+    async def _ask_watch(self, timeout: float | None, watch: Watch) -> None:
+        """Ask the watch whether to go on waiting; raises TimeoutError or NodeUnresponsive."""
         waited = self._loop.time() - self._active_at
         limit = waited + next_probe_delay(waited, timeout)
         self._idle_limit = None
@@ -338,7 +353,8 @@ class _LoopConnection(asyncio.Protocol):
 
         If anything has come since the last response, the node has closed it: the loop may not know yet.
         """
-        return self._is_open and not wait_for_read(self._socket, timeout=0.0)
+        is_recent = self._loop.time() - self._active_at < MAX_IDLE_SECONDS
+        return is_recent and self._is_open and not wait_for_read(self._socket, timeout=0.0)
 
     @property
     def has_sent_all(self) -> bool:
@@ -378,6 +394,7 @@ class _LoopConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._socket: socket.socket = transport.get_extra_info("socket")
+        keep_alive(self._socket)
         if self._is_reset:
             self.reset()
 

@@ -97,6 +97,8 @@ class Request(NamedTuple):
     until: float | None = None
     # The request is sent without the credentials.
     is_anonymous: bool = False
+    # It gets a new socket, which is closed afterwards, and does not wait for other requests.
+    has_own_socket: bool = False
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.
     watch: Watch | None = None
@@ -201,10 +203,10 @@ class AnswerLost(TransportError):
 
 
 class NodeUnresponsive(AnswerLost):
-    """The node does not answer, and the other nodes work without it."""
+    """The node does not answer, and is not just busy."""
 
     def __init__(self) -> None:
-        super().__init__("no answer, and the other nodes go on without it")
+        super().__init__("no answer: the node or its leader is frozen, or cut off")
 
 
 class NodeSkipped(NotSent):

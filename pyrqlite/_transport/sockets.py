@@ -30,15 +30,16 @@ def open_connection(options: TransportOptions, node: Node, request: Request) -> 
     return connection
 
 
-def wait_for_response(
-    is_readable: Callable[[float], bool], waited: float, timeout: float | None, watch: Watch
+def wait_watched(
+    is_ready: Callable[[float], bool], waited: float, timeout: float | None, watch: Watch
 ) -> None:
-    """Wait for the first byte after `waited` seconds without one; raises TimeoutError or NodeUnresponsive."""
+    """Wait until a socket is ready, after `waited` seconds in vain; raises TimeoutError or NodeUnresponsive."""
     began = time.monotonic() - waited
     while True:
         pause = next_probe_delay(waited, timeout)
-        if waited and not watch() and not is_readable(0.0):
+        if waited and not watch() and not is_ready(0.0):
             raise NodeUnresponsive
-        if is_readable(pause):
+        # The time that the watch took is part of the pause.
+        if is_ready(max(0.0, began + waited + pause - time.monotonic())):
             return
         waited = time.monotonic() - began

@@ -12,23 +12,34 @@ import math
 import select
 import socket
 import ssl
+import time
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from urllib3.connection import HTTPConnection
 from urllib3.exceptions import HTTPError
-from urllib3.util.wait import wait_for_read
+from urllib3.util.wait import wait_for_read, wait_for_write
 
 from pyrqlite import _transport
 from pyrqlite._forks import with_lock
-from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions, reason
+from pyrqlite._transport import (
+    MAX_IDLE_SECONDS,
+    RESET_ON_CLOSE,
+    TransportOptions,
+    is_timeout,
+    keep_alive,
+    reason,
+)
 from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (
     PIECE,
     AnswerLost,
+    NodeUnresponsive,
     Request,
     Response,
 )
-from pyrqlite._transport.sockets import open_connection, wait_for_response
+from pyrqlite._transport.sockets import open_connection, wait_watched
 from pyrqlite.node import Node
 
 _SENT_AT_ONCE = 1 << 18
@@ -46,6 +57,8 @@ class _Connection:
     def __init__(self, connection: HTTPConnection, node: Node, options: TransportOptions) -> None:
         self._connection = connection
         self.sock: socket.socket = connection.sock
+        keep_alive(self.sock)
+        self.idle_since = 0.0
         self.close = connection.close
         self._parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
@@ -66,24 +79,27 @@ class _Connection:
     def send(self, request: Request) -> ParsedResponse:
         """Send a request and return the response; raises OSError or InvalidResponse."""
         timeout, watch = request.timeout, request.watch
-        pause = timeout if watch is None else min(_transport.FIRST_PROBE, timeout or math.inf)
+        pause = timeout if watch is None else min(_transport.PROBE_INTERVAL, timeout or math.inf)
         self._set_timeout(pause)
-        self._write(request, pause)
-        try:
-            piece = self.sock.recv(PIECE)
-        except TimeoutError as error:
-            if watch is None or error.errno is not None:  # the connection timed out in the kernel
-                raise
-            wait_for_response(self.is_readable, pause or 0.0, timeout, watch)
-            self._set_timeout(timeout)
-            piece = self.sock.recv(PIECE)
-        answer = self._parser.feed(piece) if piece else self._parser.end()
-        if answer is None:
-            self._set_timeout(timeout)
-            answer = read_response(self.sock, self._parser)
-        return answer
+        self._write(request)
+        return read_response(partial(self._read, request), self._parser)
 
-    def _write(self, request: Request, pause: float | None) -> None:
+    def _read(self, request: Request) -> bytes:
+        while True:
+            try:
+                return self.sock.recv(PIECE)
+            except TimeoutError as error:
+                self._wait(self.is_readable, request, error)
+
+    def _wait(
+        self, is_ready: Callable[[float], bool], request: Request, error: TimeoutError
+    ) -> None:
+        """Go on waiting after the socket's time-out, for as long as the request's watch agrees."""
+        if request.watch is None or not is_timeout(error):
+            raise error
+        wait_watched(is_ready, self._timeout or 0.0, request.timeout, request.watch)
+
+    def _write(self, request: Request) -> None:
         body = request.body or b""
         head = f"{request.method} {request.target}{self._host}{len(body)}\r\n{self._header_lines(request)}\r\n"
         data = head.encode("latin-1") + body
@@ -92,11 +108,12 @@ class _Connection:
             if len(data) < _SMALL:
                 self.sock.sendall(data)
                 return
-            self._set_timeout(request.timeout)
-            # The time-out is for each piece.
-            for start in range(0, len(data), _SENT_AT_ONCE):
-                self.sock.sendall(data[start : start + _SENT_AT_ONCE])
-        self._set_timeout(pause)
+            unsent = memoryview(data)
+            while unsent:
+                try:
+                    unsent = unsent[self.sock.send(unsent[:_SENT_AT_ONCE]) :]
+                except TimeoutError as error:
+                    self._wait(partial(wait_for_write, self.sock), request, error)
 
     def _set_timeout(self, seconds: float | None) -> None:
         """Set the socket's time-out, if it changes."""
@@ -129,21 +146,27 @@ class Urllib3Transport:
             from pyrqlite._transport.transfer import Transfer
 
             return Transfer(self._options).send(node, request)
-        connection = self._take_idle(node) or self._connect(node, request)
+        kept = None if request.has_own_socket else self._take_idle(node)
+        connection = kept or self._connect(node, request)
         try:
             answer = connection.send(request)
-        except (OSError, HTTPError, InvalidResponse) as error:
+        except (OSError, HTTPError, InvalidResponse, NodeUnresponsive) as error:
             connection.reset()
-            timed_out = isinstance(error, TimeoutError)
+            # What has happened to one socket has often happened to all.
+            while not request.has_own_socket and (other := self._take_idle(node)):
+                other.close()
+            if isinstance(error, NodeUnresponsive):
+                raise
             text = reason(error, "answer", request.timeout)
-            raise AnswerLost(text, timed_out=timed_out) from error
+            raise AnswerLost(text, timed_out=is_timeout(error)) from error
         except BaseException:
             connection.reset()
             raise
         idle = self._idle.setdefault(node, [])
-        if not answer.reusable or self._closed or len(idle) >= _MOST_IDLE:
+        if not answer.reusable or request.has_own_socket or self._closed or len(idle) >= _MOST_IDLE:
             connection.close()
         else:
+            connection.idle_since = time.monotonic()
             idle.append(connection)
         return Response(answer.status, answer.headers, answer.body, node)
 
@@ -155,7 +178,8 @@ class Urllib3Transport:
                 connection = idle.pop()
             except IndexError:  # another thread took the last one
                 break
-            if not connection.is_readable(0.0):
+            is_recent = time.monotonic() - connection.idle_since < MAX_IDLE_SECONDS
+            if is_recent and not connection.is_readable(0.0):
                 return connection
             connection.close()
         return None
@@ -173,10 +197,10 @@ class Urllib3Transport:
             connection.close()
 
 
-def read_response(sock: socket.socket, parser: ResponseParser) -> ParsedResponse:
+def read_response(read: Callable[[], bytes], parser: ResponseParser) -> ParsedResponse:
     """Feed the parser until it returns the response; raises OSError or InvalidResponse if that is not complete."""
     try:
-        while piece := sock.recv(PIECE):
+        while piece := read():
             if (answer := parser.feed(piece)) is not None:
                 return answer
     except ConnectionResetError:

@@ -22,7 +22,7 @@ from urllib3.util.wait import wait_for_read
 from pyrqlite._transport import RESET_ON_CLOSE, TransportOptions
 from pyrqlite._transport.io import NotSent, Request, Response, Watch
 from pyrqlite._transport.requests_session import RequestsTransport
-from pyrqlite._transport.sockets import open_connection, wait_for_response
+from pyrqlite._transport.sockets import open_connection, wait_watched
 from pyrqlite.node import Node
 
 
@@ -87,7 +87,7 @@ class _WatchedResponse(http.client.HTTPResponse):
     def begin(self) -> None:
         timeout = self._sock.gettimeout()
         self._sock.settimeout(0)
-        wait_for_response(self._is_readable, 0.0, timeout, self._watch)
+        wait_watched(self._is_readable, 0.0, timeout, self._watch)
         self._sock.settimeout(timeout)
         super().begin()
 

@@ -10,7 +10,6 @@ import pytest
 from pyrqlite import OutcomeUnknownError
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import (
-    is_worth_waiting,
     update_nodes,
 )
 from pyrqlite._cluster.node_pool import NodePool
@@ -24,7 +23,6 @@ from pyrqlite._transport.io import (
     RequestKind,
     SendAll,
     SendResult,
-    Sleep,
 )
 from pyrqlite.errors import NoLeaderError, OperationalError, UnreachableError
 from pyrqlite.node import Node
@@ -289,7 +287,7 @@ class TestNoResponse:
 
     def test_write_is_given_up(self) -> None:
         world = World({"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)})
-        with pytest.raises(OutcomeUnknownError, match="go on without it"):
+        with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
             self.ask(world, WRITE, silent())
 
     def test_there_is_no_other_leader_yet(self) -> None:
@@ -314,7 +312,7 @@ class TestNoResponse:
         clock = itertools.count(100.0, 0.1)
         monkeypatch.setattr("pyrqlite._cluster.discovery.time.monotonic", lambda: next(clock))
         world = World({"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)})
-        with pytest.raises(OutcomeUnknownError, match="go on without it"):
+        with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
             self.ask(world, WRITE, silent(60))
 
     def test_it_leads_only_now(self) -> None:
@@ -349,32 +347,9 @@ class TestNoResponse:
         for request in (READ, WRITE):
             assert self.ask(world, request, silent()) == ["a"]
 
-    def test_nobody_else_is_known(self) -> None:
-        known = made("a")
-        _, nodes = play(World(), send_request(known, WRITE), silent())
-        assert nodes.looks == []
-
     def test_read_at_the_level_none_goes_to_another_node(self) -> None:
         assert self.ask(World({"b": Told()}), LOCAL, silent(), OK)[1:] == ["b"]
         assert len(self.ask(World({host: Told() for host in "abc"}), LOCAL, silent())) == 1
-
-    def test_threads_share_a_look(self) -> None:
-        known = made()
-        world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
-        watching = is_worth_waiting(
-            known, known.nodes.seeds[0], RequestKind.READ, led=True, sent_at=0.0
-        )
-        look = next(watching)
-        assert isinstance(look, SendAll)
-        also = is_worth_waiting(
-            known, known.nodes.seeds[0], RequestKind.READ, led=True, sent_at=0.0
-        )
-        assert isinstance(next(also), Sleep)
-        with pytest.raises(StopIteration) as first:
-            watching.send(world.together(look))
-        with pytest.raises(StopIteration) as second:
-            also.send(None)
-        assert first.value.value is second.value.value is True
 
 
 class TestReads:

@@ -63,6 +63,8 @@ class World:
             return None
         if told.mute:
             return SendResult(node, Response(401, {}, b"", node), told.seconds)
+        if target.startswith("/db/query") and not told.leads:
+            return SendResult(node, Response(301, {}, b"", node), told.seconds)
         said: Any = told.nodes if target.startswith("/nodes") else self._store(node.host, told)
         body = said if isinstance(said, bytes) else json.dumps(said).encode()
         return SendResult(node, Response(200, {}, body, node), told.seconds)

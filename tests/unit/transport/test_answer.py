@@ -18,7 +18,7 @@ def received(*pieces: bytes) -> ParsedResponse:
         for piece in pieces:
             theirs.sendall(piece)
         theirs.shutdown(socket.SHUT_WR)
-        return read_response(ours, ResponseParser())
+        return read_response(lambda: ours.recv(1 << 16), ResponseParser())
 
 
 def test_what_comes_behind_an_answer_ends_the_connection() -> None:

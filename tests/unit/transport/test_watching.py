@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -36,7 +39,7 @@ def name(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first look comes at once, almost."""
-    monkeypatch.setattr(_transport, "FIRST_PROBE", 0.01)
+    monkeypatch.setattr(_transport, "PROBE_INTERVAL", 0.01)
 
 
 class Watch:
@@ -66,7 +69,7 @@ class Watch:
 
 def pause(server: SocketServer, connection: socket.socket, received: Received) -> None:
     """The node says nothing for a while."""
-    threading.Event().wait(5 * _transport.FIRST_PROBE)
+    threading.Event().wait(5 * _transport.PROBE_INTERVAL)
 
 
 def ask(make: MakeTransport, watch: Watch, *acts: Act, timeout: float | None = None) -> Response:
@@ -86,7 +89,7 @@ def test_it_says_that_waiting_is_worth_it(make: MakeTransport, name: str) -> Non
 
 def test_it_says_that_it_is_not(make: MakeTransport, name: str) -> None:
     watch = Watch(name, False)
-    with pytest.raises(NodeUnresponsive, match="the other nodes go on without it"):
+    with pytest.raises(NodeUnresponsive, match="frozen, or cut off"):
         ask(make, watch, no_response)
     assert watch.calls == 1
 
@@ -110,6 +113,46 @@ def test_a_download_is_watched_too(
             ),
         )
     assert watch.calls == 1
+
+
+def test_half_an_answer_is_watched_too(make: MakeTransport, name: str) -> None:
+    head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
+    with pytest.raises(NodeUnresponsive):
+        ask(make, Watch(name, False), together(head, no_response), timeout=SECONDS)
+
+
+def test_half_a_request_is_watched_too(make: MakeTransport, name: str) -> None:
+    watch = Watch(name, False).for_transport
+    request = Request("POST", "/x", b"x" * (1 << 25), RequestKind.WRITE, SECONDS, watch=watch)
+    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(NodeUnresponsive):
+        make().send(Node("http", "127.0.0.1", listener.getsockname()[1]), request)
+
+
+@pytest.mark.parametrize("why", ["idle", "heartbeat"])
+def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A firewall may have forgotten the old one."""
+    request, clock = Request("GET", "/", None, RequestKind.ADMIN, SECONDS), time.monotonic
+    with SocketServer([answer(b"old"), answer(b"old")], [answer(b"new")]) as server:
+        transport, node = make(), Node("http", "127.0.0.1", server.port)
+        transport.send(node, request)
+        if why == "idle":
+            monkeypatch.setattr(time, "monotonic", lambda: clock() + _transport.MAX_IDLE_SECONDS)
+        assert (
+            transport.send(node, request._replace(has_own_socket=why == "heartbeat")).body == b"new"
+        )
+        transport.close()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
+def test_kernel_watches_the_socket(make: MakeTransport, name: str) -> None:
+    set_option = socket.socket.setsockopt
+    with mock.patch.object(
+        socket.socket, "setsockopt", autospec=True, side_effect=set_option
+    ) as spy:
+        ask(make, Watch(name, True), answer(b""))
+    options = {call.args[-3:] for call in spy.call_args_list}
+    assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in options
+    assert (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 7000) in options
 
 
 def test_it_fails(make: MakeTransport, name: str) -> None:
@@ -152,7 +195,7 @@ def test_half_a_request_may_take_longer_than_a_look(make: MakeTransport, name: s
         def serve() -> None:
             accepted, _ = listener.accept()
             with accepted:
-                threading.Event().wait(5 * _transport.FIRST_PROBE)
+                threading.Event().wait(5 * _transport.PROBE_INTERVAL)
                 left = len(body)
                 while left > 0 and (piece := accepted.recv(1 << 20)):
                     left -= len(piece)
@@ -178,12 +221,9 @@ def test_answer_that_comes_meanwhile_counts(make: MakeTransport, name: str) -> N
 
 
 def test_pauses() -> None:
-    _transport.FIRST_PROBE = 1.0
-    at, looks = 0.0, []
-    while at < 10:
-        at += _transport.next_probe_delay(at, 10.0)
-        looks.append(at)
-    assert looks == [1.0, 2.0, 3.0, 4.5, 6.75, 10.0]
+    _transport.PROBE_INTERVAL = 1.0
+    assert _transport.next_probe_delay(5.0, 10.0) == 1.0
+    assert _transport.next_probe_delay(9.5, 10.0) == 0.5
     with pytest.raises(TimeoutError):
         _transport.next_probe_delay(10.0, 10.0)
-    assert _transport.next_probe_delay(10.0, None) == 5.0
+    assert _transport.next_probe_delay(10.0, None) == 1.0

@@ -1,0 +1,195 @@
+"""Requests that get no answer: which are given up, and after how many seconds of a simulated clock."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import time
+from dataclasses import dataclass, field
+
+import pytest
+
+from pyrqlite import OutcomeUnknownError
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.send import send_request
+from pyrqlite._cluster.watchdog import Watchdog
+from pyrqlite._transport.io import NodeUnresponsive, Request, Response, SendAll, SendResult
+from pyrqlite.errors import UnreachableError
+from pyrqlite.node import Node
+from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made, play
+from tests.unit.nodes import Reply, redirect
+
+any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
+any_request = pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
+START = 1000.0
+
+
+@dataclass
+class Network(World):
+    """Three nodes and a clock. The host `lb` hands each request to the next node of `rotation`."""
+
+    now: float = START
+    rotation: str = "abc"
+    is_writing: bool = False
+    turns: itertools.count[int] = field(default_factory=itertools.count)
+
+    def begin(self, hosts: str, mute: bool = False) -> Cluster:
+        """Return a client that has had an answer from the leader `a`."""
+        self.told = {
+            host: Told(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
+        }
+        cluster = made(hosts, discovery=False)
+        play(
+            self, send_request(cluster, READ), Reply(200, OK.body, {"x-rqlite-served-by": "a:4001"})
+        )
+        return cluster
+
+    def elect(self, *, is_frozen: bool) -> None:
+        self.told["a"].silent, self.told["a"].leads, self.told["c"].leads = is_frozen, False, True
+
+    def answer(self, node: Node, target: str) -> SendResult | None:
+        host = (
+            self.rotation[next(self.turns) % len(self.rotation)] if node.host == "lb" else node.host
+        )
+        told = self.told[host]
+        if self.is_writing and target.startswith("/status"):
+            return None
+        if told.silent or not target.startswith("/db/query"):
+            nodes = [{"id": name, "reachable": not each.silent} for name, each in self.told.items()]
+            told.nodes = json.dumps({"nodes": nodes}).encode()
+            result = super().answer(Node("http", host, 4001), target)
+            return result and result._replace(node=node)
+        leader = next(name for name, each in self.told.items() if each.leads)
+        if not told.leads and "redirect" in target:
+            return SendResult(
+                node, Response(301, {"location": f"http://{leader}:4001/"}, b"", node), 0
+            )
+        headers = {"x-rqlite-served-by": f"{leader}:{4001 if told.leads else 4002}"}
+        return SendResult(node, Response(200, headers, b'{"results":[{"values":[[1]]}]}', node), 0)
+
+    def together(self, step: SendAll) -> list[SendResult]:
+        self.now += 0.001
+        found = super().together(step)
+        if len(found) < len(step.sends) and not (found and step.enough(found)):
+            self.now += step.seconds
+        return found
+
+    def slow(self, node: Node, request: Request) -> Reply:
+        """Answer after 50 seconds, unless the request is given up."""
+        assert request.watch is not None
+        end, called = self.now + 50, self.now
+        while self.now < end:
+            self.now = called = max(self.now, called + 1)
+            if not request.watch():
+                raise NodeUnresponsive
+        return OK
+
+
+@pytest.fixture
+def network(monkeypatch: pytest.MonkeyPatch) -> Network:
+    network = Network()
+    monkeypatch.setattr(time, "monotonic", lambda: network.now)
+    return network
+
+
+def expect_end(network: Network, cluster: Cluster, request: Request, *then: Reply) -> None:
+    """Within 10 seconds a read has had the replies `then`, and a write, sent once, its error."""
+    if request is READ:
+        play(network, send_request(cluster, READ), network.slow, *then)
+    else:
+        with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
+            play(network, send_request(cluster, WRITE), network.slow)
+    assert network.now - START < 10
+
+
+@any_user
+@any_request
+class TestFaults:
+    def test_client_is_cut_from_the_leader(
+        self, network: Network, mute: bool, request_: Request
+    ) -> None:
+        cluster, moved = network.begin("a,b,c", mute), redirect("http://a:4001/")
+        network.told["a"].silent = True
+        expect_end(network, cluster, request_, moved, OK)
+        replies = [OK] if request_ is READ else [moved, OK]
+        _, nodes = play(network, send_request(cluster, WRITE), *replies)
+        assert set(nodes.hosts) == {"b"}
+        # Else the follower would repeat a write that takes more than 30 seconds.
+        assert nodes.sent[-1].request.target == "/db/execute?timeout=24h"
+
+    def test_frozen_leader(self, network: Network, mute: bool, request_: Request) -> None:
+        cluster = network.begin("a,b,c", mute)
+        network.elect(is_frozen=True)
+        expect_end(network, cluster, request_, OK)
+        assert cluster.nodes.leader == Node("http", "c", 4001)
+
+    @pytest.mark.parametrize("rotation", ["abc", "bc", "b", "c"])
+    def test_frozen_leader_behind_a_proxy(
+        self, network: Network, mute: bool, request_: Request, rotation: str
+    ) -> None:
+        cluster, network.rotation = network.begin("lb", mute), rotation
+        network.elect(is_frozen=True)
+        expect_end(network, cluster, request_, OK)
+
+    def test_frozen_follower_behind_a_proxy(
+        self, network: Network, mute: bool, request_: Request
+    ) -> None:
+        cluster = network.begin("lb", mute)
+        network.told["b"].silent = True
+        expect_end(network, cluster, request_, OK)
+
+    @pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
+    @pytest.mark.parametrize("rotation", ["abc", "ab"], ids=["all-well", "one-down"])
+    def test_slow_request_is_left_alone(
+        self, network: Network, mute: bool, request_: Request, hosts: str, rotation: str
+    ) -> None:
+        cluster, network.rotation = network.begin(hosts, mute), rotation
+        network.told["c"].silent, network.is_writing = "c" not in rotation, request_ is WRITE
+        _, nodes = play(network, send_request(cluster, request_), network.slow)
+        assert len(nodes.sent) == 1
+
+
+@pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
+def test_nobody_answers(network: Network, hosts: str) -> None:
+    cluster = network.begin(hosts)
+    for told in network.told.values():
+        told.silent = True
+    with pytest.raises(UnreachableError, match="frozen, or cut off"):
+        play(network, send_request(cluster, READ), network.slow)
+    assert network.now - START < 10
+
+
+def test_proxy_that_swallows_each_attempt(network: Network) -> None:
+    cluster = network.begin("lb")
+    network.elect(is_frozen=True)
+    with pytest.raises(UnreachableError, match="frozen, or cut off"):
+        play(network, send_request(cluster, READ), *[network.slow] * 5)
+    assert network.now - START < 10
+
+
+def test_first_read_of_a_process_behind_a_proxy(network: Network) -> None:
+    network.begin("lb")
+    network.elect(is_frozen=True)
+    network.rotation = "bc"
+    expect_end(network, made("lb", discovery=False), READ, OK)
+
+
+def test_slow_read_begins_again_only_once(network: Network) -> None:
+    cluster, network.rotation = network.begin("lb"), "bc"
+    network.elect(is_frozen=True)
+    _, nodes = play(network, send_request(cluster, READ), network.slow, network.slow)
+    assert len(nodes.sent) == 2
+
+
+def test_step_down_behind_a_proxy_spares_a_slow_write(network: Network) -> None:
+    cluster = network.begin("lb")
+    network.elect(is_frozen=False)
+    assert len(play(network, send_request(cluster, WRITE), network.slow)[1].sent) == 1
+
+
+def test_requests_share_their_heartbeats(network: Network) -> None:
+    cluster = network.begin("a,b,c")
+    for _ in range(100):
+        watchdog = Watchdog(cluster, cluster.nodes.seeds[0], READ.kind, False, False)
+        assert play(network, watchdog.is_worth_waiting())[0]
+    assert network.asked.count("a /readyz") == 4
