@@ -11,6 +11,7 @@ import pytest
 
 from pyrqlite import OutcomeUnknownError
 from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.send import send_request
 from pyrqlite._cluster.watchdog import Watchdog
 from pyrqlite._transport.io import NodeUnresponsive, Request, Response, SendAll, SendResult
@@ -39,6 +40,7 @@ class Network(World):
             host: Told(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
         }
         cluster = made(hosts, discovery=False)
+        cluster.nodes = NodePool(cluster.nodes.seeds, clock=lambda: self.now)
         play(
             self, send_request(cluster, READ), Reply(200, OK.body, {"x-rqlite-served-by": "a:4001"})
         )

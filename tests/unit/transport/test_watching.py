@@ -145,10 +145,7 @@ def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
 def test_kernel_watches_the_socket(make: MakeTransport, name: str) -> None:
-    set_option = socket.socket.setsockopt
-    with mock.patch.object(
-        socket.socket, "setsockopt", autospec=True, side_effect=set_option
-    ) as spy:
+    with mock.patch.object(socket.socket, "setsockopt") as spy:
         ask(make, Watch(name, True), answer(b""))
     options = {call.args[-3:] for call in spy.call_args_list}
     assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in options
