@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -119,17 +120,15 @@ class Server:
     foreign_keys: bool
 
 
-_servers: dict[object, Server] = {}
-_servers_lock = threading.Lock()
+_servers: WeakKeyDictionary[object, Server] = WeakKeyDictionary()
 
 
 def server_of(connection: pyrqlite.Connection) -> Server:
     """Return what the cluster can do. The first call of a process asks it, and needs autocommit mode."""
-    key = connection.options.shared_by()
-    with _servers_lock:
-        if key not in _servers:
-            _servers[key] = _load_server(connection)
-        return _servers[key]
+    database = connection.session.database
+    if database not in _servers:
+        _servers[database] = _load_server(connection)
+    return _servers[database]
 
 
 def _load_server(connection: pyrqlite.Connection) -> Server:

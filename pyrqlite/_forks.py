@@ -44,11 +44,25 @@ def with_lock(owner: T, in_child: Callable[[T], object] | None = None) -> None:
     _owners[owner] = in_child
 
 
+_pid = os.getpid()
+_noticing = threading.Lock()
+
+
+def notice_fork() -> None:
+    """Catch up on a fork that has not run Python's hooks, as those of servers written in C may do."""
+    if os.getpid() != _pid:
+        with _noticing:
+            if os.getpid() != _pid:
+                _after_fork()
+
+
 def _after_fork() -> None:
+    global _pid
     for owner, in_child in list(_owners.items()):
         owner._lock = threading.RLock()
         if in_child is not None:
             in_child(owner)
+    _pid = os.getpid()
 
 
 if hasattr(os, "register_at_fork"):

@@ -16,6 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING
 
+from pyrqlite._engine.database import forget_clusters
 from pyrqlite.connection import connect
 from pyrqlite.errors import Error, InterfaceError, OperationalError
 
@@ -172,6 +173,7 @@ class LocalCluster:
         """End all processes, and remove the data if it is temporary."""
         for node in self.nodes:
             node.kill()
+        forget_clusters()
         if self._is_temporary:
             shutil.rmtree(self._directory, ignore_errors=True)
 

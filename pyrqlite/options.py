@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 from urllib.parse import parse_qsl, unquote
 
+from pyrqlite._forks import cached_property
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import EMBEDDED, Node, split_address
 from pyrqlite.row import R, RowFactory
@@ -307,7 +308,7 @@ class Options(Generic[R]):
             return self.target[len("file:") :]
         return None
 
-    @property
+    @cached_property
     def is_embedded(self) -> bool:
         """Whether the server is the one in this process."""
         in_memory = (self.target or "").startswith(":memory:")
@@ -334,6 +335,10 @@ class Options(Generic[R]):
                 return ("embedded", os.path.realpath(path))
             name = (self.target or "").removeprefix(":memory:")
             return ("in memory", name) if name else None
+        return self._cluster_values
+
+    @cached_property
+    def _cluster_values(self) -> tuple[Any, ...]:
         fields = (f for f in dataclasses.fields(self) if f.metadata["cluster"])
         return tuple(_hashable(getattr(self, f.name)) for f in fields)
 
@@ -345,7 +350,7 @@ def _hashable(value: Any) -> Any:
 def resolve(options: Options) -> Options:
     """The options with those of the URL in them; InterfaceError where the URL is none, or says otherwise."""
     target = options.target
-    if options.is_embedded:
+    if options.is_embedded or (target is None and options.scheme is not None):
         return options
     if target is None:
         return dataclasses.replace(options, scheme="https" if options.is_secure else "http")
@@ -357,6 +362,23 @@ def resolve(options: Options) -> Options:
                 f"the URL and the keyword {f.name} have different values: leave one of them out"
             )
     return dataclasses.replace(options, target=None, **found)
+
+
+def make_options(*args: Any, **kwargs: Any) -> Options[Any]:
+    """Return the resolved options for the arguments of `connect`. Raises TypeError or InterfaceError."""
+    try:
+        hash((*args, *kwargs.values()))
+    except TypeError:
+        make = _make_options.__wrapped__
+    else:
+        make = _make_options
+    return make(*args, **kwargs)
+
+
+@functools.lru_cache(32, typed=True)  # to check them takes almost as long as a query
+def _make_options(*args: Any, **kwargs: Any) -> Options[Any]:
+    check_names(kwargs)
+    return resolve(Options(*args, **kwargs))
 
 
 def _from_url(url: str) -> Mapping[str, Any]:
@@ -478,11 +500,10 @@ def takes_options(
     def decorate(function: Callable[[Options[R]], C]) -> Callable[P, C]:
         @functools.wraps(function)
         def connect(*args: P.args, **kwargs: P.kwargs) -> C:
-            check_names(kwargs)
-            return function(options(*args, **kwargs))
+            return function(make_options(*args, **kwargs))
 
         connect.__doc__ = f"{inspect.getdoc(function)}\n\nOptions:\n\n{describe()}\n"
-        connect.__signature__ = inspect.signature(Options)  # type: ignore[attr-defined]
+        connect.__signature__ = inspect.signature(options)  # type: ignore[attr-defined]
         return connect
 
     return decorate

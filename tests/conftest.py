@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pyrqlite._engine.database import _databases
+from pyrqlite._engine.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.properties import SCALE
@@ -84,10 +84,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 @pytest.fixture(autouse=True)
-def own_transports() -> Iterator[None]:
-    """What a test has put in the place of a transport is gone with it."""
+def clean_process() -> Iterator[None]:
+    """No test gets the transports of another, or what it has learned: ports are used again for new servers."""
+    forget_clusters()  # those of fixtures with a wider scope
     yield
     give_transports_back()
+    forget_clusters()
 
 
 @pytest.fixture(autouse=True)

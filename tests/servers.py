@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Protocol
 
+from pyrqlite._engine.database import forget_clusters
 from tests.plain_http import send_once
 from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 
@@ -57,6 +58,7 @@ def fresh(url: str) -> None:
         return True
 
     wait_until(emptied, what=f"{url} takes an empty database")
+    forget_clusters()
 
 
 class NodeFactory(Protocol):

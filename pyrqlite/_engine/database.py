@@ -107,7 +107,7 @@ class Database:
             self.local.close()
 
 
-_databases: Shared[Database] = Shared()
+_databases: Shared[Database] = Shared(Database.close)
 
 
 def acquire(options: Options, *, for_loop: bool = False) -> Database:
@@ -126,8 +126,18 @@ def acquire(options: Options, *, for_loop: bool = False) -> Database:
 
 
 def release(options: Options, database: Database) -> None:
-    """Give back a database of `acquire`. The last connection closes it."""
-    _databases.release(options.shared_by(), database, Database.close)
+    """Give back a database of `acquire`.
+
+    A cluster is kept for the next connection: many programs open one for each request. The last connection closes
+    a server in this process, so that others can have its file. A server that is too old may be upgraded.
+    """
+    keep = not options.is_embedded and database.capabilities.is_supported
+    _databases.release(options.shared_by(), database, keep=keep)
+
+
+def forget_clusters() -> None:
+    """Forget the clusters that have no open connection: other servers may get their addresses."""
+    _databases.close_idle()
 
 
 @atexit.register

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyrqlite._cluster.cluster import Cluster
@@ -84,9 +85,12 @@ class CallOptions:
         return replace(self, **changes)
 
 
+_cached_call_options = lru_cache(32, typed=True)(CallOptions)
+
+
 def call_options(options: Options) -> CallOptions:
     """Return the options of a connection for its calls."""
-    return CallOptions(
+    return _cached_call_options(
         options.level,
         options.freshness,
         options.freshness_strict,

@@ -9,6 +9,7 @@ import struct
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import TYPE_CHECKING, Protocol
 
 from pyrqlite._forks import cached_property
@@ -84,23 +85,40 @@ class TransportOptions:
         return left if self.connect_timeout is None else min(left, self.connect_timeout)
 
     def make_ssl_context(self) -> ssl.SSLContext:
-        """Return the user's context, or one made from the other options."""
+        """Return the user's context, or one for the other options. That is made again if a file has changed."""
         import ssl
 
         if self.ssl_context is not None:
             return self.ssl_context
+        trusted = [self.ca_cert] if self.ca_cert else ssl.get_default_verify_paths()[:2]
+        own = [self.client_cert, self.client_key] if self.client_cert else []
         try:
-            context = ssl.create_default_context(cafile=self.ca_cert)
-            if self.client_cert:
-                context.load_cert_chain(self.client_cert, self.client_key)
+            files = [os.stat(path) for path in (*trusted, *own) if path]
+            versions = tuple(
+                (file.st_ino, file.st_size, file.st_ctime_ns, file.st_mtime_ns) for file in files
+            )
+            return _ssl_context(
+                self.ca_cert, self.client_cert, self.client_key, self.insecure, versions
+            )
         except OSError as error:
             raise InterfaceError(
                 f"the TLS certificates cannot be read ({error}): check ca_cert, client_cert and client_key"
             ) from error
-        if self.insecure:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        return context
+
+
+@lru_cache(16)  # to read the system's certificates takes as long as a hundred requests
+def _ssl_context(
+    ca_cert: str | None, cert: str | None, key: str | None, insecure: bool, _file_versions: object
+) -> ssl.SSLContext:
+    import ssl
+
+    context = ssl.create_default_context(cafile=ca_cert)
+    if cert:
+        context.load_cert_chain(cert, key)
+    if insecure:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 def reason(error: BaseException, awaited: str = "answer", seconds: float | None = None) -> str:

@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import ipaddress
 import socket
-import ssl
 import time
 from collections import defaultdict, deque
 from collections.abc import Coroutine, Iterable
@@ -19,7 +18,6 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
 
-from pyrqlite._forks import cached_property
 from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
     RESET_ON_CLOSE,
@@ -168,7 +166,7 @@ class AsyncioTransport:
     async def _connect_to(self, address: str, node: Node, request: Request) -> _LoopConnection:
         loop = asyncio.get_running_loop()
         connection = _LoopConnection(loop, self._connections)
-        context = self._ssl_context if node.scheme == "https" else None
+        context = self._options.make_ssl_context() if node.scheme == "https" else None
         connecting = loop.create_connection(
             lambda: connection,
             address,
@@ -212,21 +210,25 @@ class AsyncioTransport:
         except (OSError, UnicodeError) as error:
             raise NotSent(reason(error)) from error
 
-    @cached_property
-    def _ssl_context(self) -> ssl.SSLContext:
-        return self._options.make_ssl_context()
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request is running."""
+        return bool(self._transfers) or any(limit.is_used for limit in self._limits.values())
 
     async def close(self) -> None:
         """Close all sockets. Those that wait for a response are reset."""
+        self.begin_closing()
+        for connection in list(self._connections):
+            await connection.gone
+
+    def begin_closing(self) -> None:
+        """Do the same without waiting: the loop closes the sockets in its next round."""
         self._closed = True
         self._idle.clear()
         for transport in self._transfers:
             transport.interrupt()
-        connections = list(self._connections)
-        for connection in connections:
+        for connection in list(self._connections):
             connection.close()
-        for connection in connections:
-            await connection.gone
 
 
 def _cancel(working: asyncio.Future[Any]) -> None:
@@ -238,8 +240,13 @@ class ConnectionLimit:
     """Limits how many requests are sent to a node at once. Further requests wait, the oldest goes first."""
 
     def __init__(self, places: int) -> None:
-        self._free = places
+        self._free = self._places = places
         self._waiting: deque[asyncio.Future[None]] = deque()
+
+    @property
+    def is_used(self) -> bool:
+        """Whether a place is taken."""
+        return self._free < self._places
 
     async def acquire(self, until: float | None) -> None:
         """Take a place, or raise DeadlineExceeded if none is free `until` then (time.monotonic())."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from typing import Protocol
 
 from pyrqlite._cluster.cluster import Cluster, transport_options
@@ -27,7 +28,33 @@ class AsyncTransport(Protocol):
         """Close all sockets."""
 
 
-_shared: Shared[AsyncTransport] = Shared()
+class _LoopTransports(Shared[AsyncioTransport]):
+    """The transports of one event loop, by cluster. Their sockets stay open until the loop is closed.
+
+    asyncio has no hook for that moment, and afterwards it cannot close a socket. So this wraps the loop's `close`.
+    Only the loop refers to this object, so that a loop that nobody closes is still collected.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(AsyncioTransport.begin_closing)
+        self._loop, self._close_loop = loop, loop.close
+        vars(loop).update(close=self._close_with_loop, _pyrqlite_transports=self)
+
+    def _close_with_loop(self) -> None:
+        loop = self._loop
+        if not (loop.is_running() or loop.is_closed()) and (transports := self.values()):
+            self._forget()
+            for transport in transports:
+                transport.begin_closing()
+            loop.stop()  # after one round, in which it closes the sockets
+            with suppress(RuntimeError):  # another loop runs: the garbage collector has to do it
+                loop.run_forever()
+        self._close_loop()
+
+
+def _of_running_loop() -> _LoopTransports:
+    loop = asyncio.get_running_loop()
+    return vars(loop).get("_pyrqlite_transports") or _LoopTransports(loop)
 
 
 def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
@@ -38,17 +65,19 @@ def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
         raise InterfaceError(
             "a requests.Session would stop the event loop: leave the option session out"
         )
-    _shared.drop(lambda key: key[0].is_closed())
-    return _shared.acquire(_key(options), lambda: AsyncioTransport(transport_options(options)))
+    return _of_running_loop().acquire(cluster, lambda: AsyncioTransport(transport_options(options)))
 
 
-async def release(options: Options, transport: AsyncTransport, then: Callable[[], object]) -> None:
-    """Return what `acquire` gave, in the same loop. The last user closes the sockets.
+async def release(cluster: Cluster, transport: AsyncTransport, then: Callable[[], object]) -> None:
+    """Return what `acquire` gave, in the same loop.
 
     `then` is called after the embedded server has finished all calls, even if this is cancelled.
     """
     try:
-        if _shared.release(_key(options), transport):
+        if isinstance(transport, AsyncioTransport):
+            # If the last connection is closed while requests are running, that ends them.
+            _of_running_loop().release(cluster, transport, keep=not transport.is_busy)
+        else:
             await transport.close()
     finally:
         last = transport.last if isinstance(transport, AsyncEmbeddedTransport) else None
@@ -56,10 +85,6 @@ async def release(options: Options, transport: AsyncTransport, then: Callable[[]
             then()
         else:
             last.add_done_callback(lambda _: then())
-
-
-def _key(options: Options) -> Hashable:
-    return (asyncio.get_running_loop(), options.shared_by())
 
 
 class AsyncEmbeddedTransport:

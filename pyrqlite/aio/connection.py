@@ -283,7 +283,7 @@ class AsyncConnection(BaseConnection[R]):
             return
         await run(release_locks(session), self._transport.send)
         await _transports.release(
-            self.options, self._transport, lambda: release(self.options, session.database)
+            session.cluster, self._transport, lambda: release(self.options, session.database)
         )
 
     async def __aenter__(self) -> Self:

@@ -16,7 +16,7 @@ import requests
 import pyrqlite
 from pyrqlite import InterfaceError, OperationalError, ProgrammingError, Row, aio
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite.aio import AsyncConnection, AsyncCursor, _transports
+from pyrqlite.aio import AsyncConnection, AsyncCursor
 from tests.unit.transport.socket_server import SocketServer, answer, no_response
 
 Main = Callable[[], Coroutine[Any, Any, None]]
@@ -258,10 +258,6 @@ class TestLoops:
 
         run_by_uvloop(main())
 
-    @pytest.mark.filterwarnings(
-        "ignore:unclosed:ResourceWarning", "ignore:Unclosed:ResourceWarning"
-    )
-    @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
     def test_closed_with_connections_open(self, url: str) -> None:
         async def forget() -> AsyncConnection:
             connection = await aio.connect(url, autocommit=True)
@@ -272,10 +268,8 @@ class TestLoops:
             async with aio.connect(url, autocommit=True) as connection:
                 return await count(connection)
 
-        of_others = _transports._shared.values()
         forgotten = [asyncio.run(forget()) for _ in range(3)]
         assert asyncio.run(main()) == 1
-        assert [one for one in _transports._shared.values() if one not in of_others] == []
         del forgotten
         gc.collect()
         assert asyncio.run(main()) == 1

@@ -15,21 +15,21 @@ SECONDS = 10.0
 
 
 def test_the_last_one_closes_it() -> None:
-    shared, closed = Shared[object](), list[object]()
+    closed = list[object]()
+    shared = Shared[object](closed.append)
     thing = shared.acquire("key", object)
     assert shared.acquire("key", object) is thing
-    assert not shared.release("key", thing, closed.append)
+    shared.release("key", thing)
     assert closed == []
-    assert shared.release("key", thing, closed.append)
+    shared.release("key", thing)
     assert closed == [thing]
     assert shared.acquire("key", object) is not thing
 
 
 def test_the_next_is_made_when_the_last_is_closed() -> None:
     """Not while it is: both might want the same file."""
-    shared, closing, close = Shared[object](), threading.Event(), threading.Event()
+    closing, close = threading.Event(), threading.Event()
     order: list[str] = []
-    thing = shared.acquire("key", object)
 
     def slowly(thing: object) -> None:
         closing.set()
@@ -40,22 +40,24 @@ def test_the_next_is_made_when_the_last_is_closed() -> None:
         order.append("made")
         return object()
 
+    shared = Shared(slowly)
+    thing = shared.acquire("key", object)
     with ThreadPoolExecutor(2) as pool:
-        releasing = pool.submit(shared.release, "key", thing, slowly)
+        releasing = pool.submit(shared.release, "key", thing)
         assert closing.wait(SECONDS)
         acquiring = pool.submit(shared.acquire, "key", make)
         assert shared.acquire("another", object)
         close.set()
-        assert releasing.result(SECONDS)
+        releasing.result(SECONDS)
         assert acquiring.result(SECONDS) is not thing
     assert order == ["closed", "made"]
 
 
 def test_what_cannot_be_closed_does_not_stand_in_the_way() -> None:
-    shared = Shared[object]()
+    shared = Shared[object](lambda thing: 1 // 0)
     thing = shared.acquire("key", object)
     with pytest.raises(ZeroDivisionError):
-        shared.release("key", thing, lambda thing: 1 // 0)
+        shared.release("key", thing)
     assert shared.acquire("key", object) is not thing
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
@@ -283,7 +284,9 @@ def test_a_database_is_let_go_behind_its_last_call() -> None:
         sending = asyncio.ensure_future(transport.send(Node("http", "h", 1), post()))
         await turns()
         sending.cancel()
-        releasing = asyncio.ensure_future(_transports.release(Options(), transport, let_go.set))
+        releasing = asyncio.ensure_future(
+            _transports.release(Cluster(Options()), transport, let_go.set)
+        )
         await turns()
         releasing.cancel()
         await asyncio.wait([sending, releasing])
