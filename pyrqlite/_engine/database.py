@@ -10,6 +10,7 @@ from functools import lru_cache
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
+from pyrqlite._engine.idempotency_keys import IdempotencyKeys
 from pyrqlite._engine.key_ranges import KeyRanges
 from pyrqlite._engine.local.file_freshness import FileFreshness
 from pyrqlite._engine.transaction.lock_queue import LocalQueue
@@ -76,9 +77,7 @@ class Database:
         self.locks = LocalQueue()
         # The driver's tables that this process has made. The cached schema may be older.
         self.created_tables: set[str] = set()
-        # Whether the table of idempotency keys exists, and when old ones were last deleted.
-        self.has_idempotency_table = False
-        self.trimmed_at: float | None = None
+        self.idempotency_keys = IdempotencyKeys()
         # The causes of a DeterminismWarning that were reported.
         self.warned: set[tuple[str, ...]] = set()
         self.capabilities = Capabilities()

@@ -28,7 +28,10 @@ def resolve_interrupted_writes(session: Session, flow: Flow[T]) -> Flow[T]:
                 "a write was interrupted before its answer came: it may have been applied, or may still be. "
                 "This statement was not run: look whether the write took effect before you repeat it."
             )
-        applied += (yield from IdempotentWrite(session, timeout, key).invalidate()) is not None
+        if key.is_applied is None:
+            write = IdempotentWrite(session, timeout, is_lost=True)
+            key.is_applied = (yield from write.invalidate(key)) is not None
+        applied += key.is_applied
     if not applied:
         return (yield from flow)
     session.database.note_write(None)

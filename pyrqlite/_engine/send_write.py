@@ -15,21 +15,21 @@ What the driver repeats, beyond a single request (which `_cluster/send.py` sends
 
 The rows from "the schema is newer" on are repeated by `write.py`, `transaction_write.py` and `commit.py`.
 
-An idempotency key is a row that the request of a write inserts into a table of the driver. If the same request
+The request of a write stores its idempotency key in a table of the driver (`idempotency_keys.py`). If it
 arrives twice, the second one fails. A delayed request may even arrive after a retry that failed. So if an answer
-was lost, the driver reports a failure only after it has made the key invalid, by inserting it alone.
+was lost, the driver reports a failure only after it has made the key invalid, by storing it alone.
 """
 
 from __future__ import annotations
 
 import json
 import time
-import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import Retries
+from pyrqlite._engine.idempotency_keys import REFUSED, IdempotencyKey, renewal
 from pyrqlite._engine.session import (
     PendingWrite,
     Session,
@@ -40,11 +40,11 @@ from pyrqlite._engine.session import (
 from pyrqlite._engine.transaction import tracking, versions
 from pyrqlite._plan.counts import set_rowid
 from pyrqlite._plan.definitions import Fingerprint
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
+from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
 from pyrqlite.errors import (
     Attempt,
@@ -57,25 +57,6 @@ from pyrqlite.errors import (
 
 T = TypeVar("T")
 
-_INSERT_KEY = f"INSERT INTO {IDEMPOTENCY_KEYS}(id, counts) VALUES (?, '[-1,null]')"
-_KEY_EXISTS = f"UNIQUE constraint failed: {IDEMPOTENCY_KEYS}.id"
-# Of several rows the last rowid depends on the order in which a node has made them.
-_STORE_COUNTS = {
-    True: f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), CASE WHEN changes() = 1 "
-    "THEN last_insert_rowid() END) WHERE id = ?",
-    False: f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), NULL) WHERE id = ?",
-}
-_INVALIDATE_KEY = f"INSERT OR IGNORE INTO {IDEMPOTENCY_KEYS}(id) VALUES (?)"
-_READ_COUNTS = f"SELECT counts FROM {IDEMPOTENCY_KEYS} WHERE id = ?"
-# If a key was deleted earlier, a request that arrives very late would be applied again. The latest keys are kept
-# whatever time they name: the clock of this client may be wrong, or that of the one that made them.
-_KEPT_SECONDS = 7 * 24 * 3600
-_KEPT_KEYS = 10_000
-_TRIM = (
-    f"DELETE FROM {IDEMPOTENCY_KEYS} WHERE id < ? "
-    f"AND number <= (SELECT max(number) FROM {IDEMPOTENCY_KEYS}) - {_KEPT_KEYS}"
-)
-_TRIM_EVERY_SECONDS = 3600.0
 _HOLD_PAUSE_SECONDS = 0.02
 # A client that holds up all writes for longer may be gone.
 _HOLD_SECONDS = 0.5
@@ -118,9 +99,11 @@ def send_write(
     began = time.monotonic()
     # Nobody sees an error of a queued write.
     lacks_table = endpoint.is_queued and schema is not None and VERSIONS not in schema.tables
-    has_created = lacks_table or (is_idempotent and not session.database.has_idempotency_table)
+    keys = session.database.idempotency_keys
+    has_created = lacks_table or (is_idempotent and keys.needs_renewal())
     if has_created:
-        yield from _create_write_tables(session)
+        is_renewal = is_idempotent and keys.generation > 0
+        yield from _create_write_tables(session, changes_schema=not is_renewal)
     while True:
         try:
             answer = yield from _send_once(session, request, is_idempotent)
@@ -162,11 +145,12 @@ class _WriteRequest(NamedTuple):
 def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) -> Flow[Answer]:
     """Send a write, with an idempotency key if it `is_idempotent`, and note that its outcome is not known yet."""
     endpoint, lead, items, notes, timeout, _ = request
-    write = IdempotentWrite(session, timeout) if is_idempotent else None
-    pending_writes.set((PendingWrite(None if write is None else write.key, timeout),))
+    write = IdempotentWrite(session, timeout)
+    key = session.database.idempotency_keys.take() if is_idempotent else None
+    pending_writes.set((PendingWrite(key, timeout),))
     try:
-        if write is not None:
-            answer = yield from write.send(request)
+        if key is not None:
+            answer = yield from write.send(request, key)
             if write.is_lost:
                 session.database.note_write(None)
             return answer
@@ -179,7 +163,7 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
         session.database.note_write(None)  # the application will look whether it was applied
         raise
     except Interrupted as interrupted:
-        if not (interrupted.sent or (write is not None and write.is_lost)):
+        if not (interrupted.sent or write.is_lost):
             pending_writes.set(())
         raise
     except (UnicodeEncodeError, NewerError, _HeldError, _MissingTableError):
@@ -302,13 +286,15 @@ def checked_notes(
 # Tables of the driver
 
 
-def _create_tables(session: Session, tables: Iterable[str]) -> Flow[None]:
-    """Create the version table and these tables of the driver; again if an answer is lost."""
+def _create_tables(
+    session: Session, tables: Iterable[str], then: Sequence[Item] = ()
+) -> Flow[Answer]:
+    """Create the version table and these tables of the driver, and run `then`; again if an answer is lost."""
     items: list[Item] = [create(VERSIONS)]
     clock = session.database.clock
     if clock.latest:  # there was a version table: perhaps another program has replaced the database
         items += [versions.begin(clock.next()), versions.raise_watermark(clock)]
-    items += map(create, tables)
+    items += [*map(create, tables), *then]
     try:
         answer = yield from IdempotentWrite(session, session.options.timeout).send_until_answered(
             EXECUTE, items
@@ -319,18 +305,22 @@ def _create_tables(session: Session, tables: Iterable[str]) -> Flow[None]:
         ) from error
     for result in answer.results:
         result.check()
-    session.database.expire_schema()
+    return answer
 
 
-def _create_write_tables(session: Session) -> Flow[None]:
-    """Create the tables that every write notes something in."""
-    tables = []
+def _create_write_tables(session: Session, *, changes_schema: bool = True) -> Flow[None]:
+    """Create the tables that every write notes something in, and learn the generation of idempotency keys."""
+    database = session.database
+    tables = [ROW_KEYS] if database.has_table(ROW_KEYS) else []
     if session.options.exactly_once:
-        tables.append(IDEMPOTENCY_KEYS)
-    if session.database.has_table(ROW_KEYS):
-        tables.append(ROW_KEYS)
-    yield from _create_tables(session, tables)
-    session.database.has_idempotency_table = session.options.exactly_once
+        answer = yield from _create_tables(
+            session, [*tables, IDEMPOTENCY_KEYS, GENERATION], renewal()
+        )
+        database.idempotency_keys.note_generation(answer.results[-1].last_insert_id or 0)
+    else:
+        yield from _create_tables(session, tables)
+    if changes_schema:
+        database.expire_schema()
 
 
 def _lacks_key_table(result: Result) -> bool:
@@ -350,6 +340,7 @@ def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow
         if f"no such table: {table}" not in str(error):
             raise
     yield from _create_tables(session, [table])
+    session.database.expire_schema()
     session.database.created_tables.add(table)
     return (yield from attempt())
 
@@ -382,20 +373,19 @@ class _Counts(NamedTuple):
 class IdempotentWrite:
     """A write with an idempotency key, so that it can be sent again; `is_lost` if any answer to it was lost."""
 
-    def __init__(self, session: Session, timeout: float | None, key: str | None = None) -> None:
+    def __init__(self, session: Session, timeout: float | None, *, is_lost: bool = False) -> None:
         self._session = session
         self._timeout = timeout
-        # Keys begin with the time, so that the old ones are a range of the index.
-        self.key = key or f"{_time_text(0)}-{uuid.uuid4()}"
-        self.is_lost = key is not None
+        self._keys = session.database.idempotency_keys
+        self.is_lost = is_lost
         self._attempts: list[Attempt] = []
 
-    def send(self, request: _WriteRequest) -> Flow[Answer]:
+    def send(self, request: _WriteRequest, key: IdempotencyKey) -> Flow[Answer]:
         """Send a write with the key, and return the answer to its statements, from any attempt."""
         items, notes = request.items, request.notes
-        lead = [item(_INSERT_KEY, [self.key]), *self._trim(), *request.lead]
+        lead = [key.use(), *request.lead]
         if len(items) == 1:
-            notes = [item(_STORE_COUNTS[request.makes_rowid], [self.key]), *notes]
+            notes = [key.store_counts(request.makes_rowid), *notes]
         try:
             answer = yield from self.send_until_answered(
                 request.endpoint, [*lead, *items, *notes], moves_clock=True
@@ -403,16 +393,22 @@ class IdempotentWrite:
         except OutcomeUnknownError:
             raise
         except Error:
-            counts = (yield from self.invalidate()) if self.is_lost else None
+            counts = (yield from self.invalidate(key)) if self.is_lost else None
+            self._keys.release(key, is_applied=counts is not None)
             if counts is None:
                 raise
             return counts.answer(len(items))
-        is_duplicate = bool(answer.results) and _KEY_EXISTS in (answer.results[0].error or "")
-        if is_duplicate or (self.is_lost and first_error(answer.results) is not None):
+        error = first_error(answer.results)
+        is_refused = error is not None and REFUSED in (answer.results[0].error or "")
+        if error is not None and (is_refused or self.is_lost):
             self.is_lost = True
-            counts = yield from self.invalidate()
-            if counts is not None or is_duplicate:
-                return (counts or _Counts(-1, None)).answer(len(items))
+            counts = yield from self.invalidate(key)
+            if counts is not None:
+                self._keys.release(key, is_applied=True)
+                return counts.answer(len(items))
+            if is_refused:
+                raise self._unknown(OperationalError("the database was replaced meanwhile"))
+        self._keys.release(key, is_applied=error is None)
         try:
             return _own_results(self._session, request, answer, len(lead))
         except _MissingTableError as missing:
@@ -450,31 +446,24 @@ class IdempotentWrite:
                 retries.failed(self._unknown(error))
         raise AssertionError("a policy ends with an attempt or with an error")
 
-    def invalidate(self) -> Flow[_Counts | None]:
+    def invalidate(self, key: IdempotencyKey) -> Flow[_Counts | None]:
         """Make the key invalid, so that no delayed request can apply the write.
 
         Returns the counts of the write if it was applied before, else None.
         """
-        items = [item(_INVALIDATE_KEY, [self.key]), item(_READ_COUNTS, [self.key])]
         try:
-            answer = yield from self.send_until_answered(REQUEST, items)
+            answer = yield from self.send_until_answered(REQUEST, key.invalidate())
             for result in answer.results:
                 result.check()
         except OutcomeUnknownError:
             raise
         except Error as error:
             raise self._unknown(error) from error
+        if not answer.results[-1].values:
+            self._keys.expire()
+            raise self._unknown(OperationalError("its idempotency key has expired"))
         text = answer.results[-1].values[0][0]
         return None if text is None else _Counts.read(text)
-
-    def _trim(self) -> list[Item]:
-        """Return the statement that deletes old keys, now and then."""
-        database = self._session.database
-        now = time.monotonic()
-        if database.trimmed_at is not None and now - database.trimmed_at < _TRIM_EVERY_SECONDS:
-            return []
-        database.trimmed_at = now
-        return [item(_TRIM, [_time_text(-_KEPT_SECONDS)])]
 
     def _unknown(self, error: Error) -> OutcomeUnknownError:
         unknown = OutcomeUnknownError(
@@ -484,8 +473,3 @@ class IdempotentWrite:
         )
         unknown.node, unknown.attempts = error.node, tuple(self._attempts)
         return unknown
-
-
-def _time_text(offset: float) -> str:
-    """Return the time in `offset` seconds as a text of constant length."""
-    return f"{int(time.time() + offset):012d}"

@@ -17,6 +17,7 @@ from pyrqlite._cluster.send import (
     unknown_outcome,
 )
 from pyrqlite._engine.database import Database
+from pyrqlite._engine.idempotency_keys import IdempotencyKey
 from pyrqlite._engine.outcome import ConnectionState as ConnectionState
 from pyrqlite._engine.outcome import Outcome as Outcome
 from pyrqlite._engine.transaction.mode import Mode
@@ -103,7 +104,7 @@ def call_options(options: Options) -> CallOptions:
 class PendingWrite(NamedTuple):
     """A write whose answer has not come yet, with its idempotency key if it has one."""
 
-    key: str | None
+    key: IdempotencyKey | None
     timeout: float | None
 
 

@@ -7,7 +7,8 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 VERSIONS = f"{INTERNAL_PREFIX}versions"
 ROW_KEYS = f"{INTERNAL_PREFIX}keys"
 QUEUE = f"{INTERNAL_PREFIX}queue"
-IDEMPOTENCY_KEYS = f"{INTERNAL_PREFIX}commits"
+IDEMPOTENCY_KEYS = f"{INTERNAL_PREFIX}slots"
+GENERATION = f"{INTERNAL_PREFIX}generation"
 LAST_ROWID = f"{INTERNAL_PREFIX}rowid"
 
 CREATE = {
@@ -18,9 +19,10 @@ CREATE = {
     ROW_KEYS: "(name TEXT PRIMARY KEY, next INTEGER NOT NULL) WITHOUT ROWID",
     # The transactions that have a lock or wait for one.
     QUEUE: "(ticket INTEGER PRIMARY KEY, name TEXT NOT NULL, holder TEXT NOT NULL)",
-    # The idempotency keys of writes. The number makes a new rowid in each write. Else last_insert_rowid() could be
-    # that of an earlier write, which a node forgets when it restarts.
-    IDEMPOTENCY_KEYS: "(number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, counts TEXT)",
+    # The last idempotency key of each writer, and the counts of its write.
+    IDEMPOTENCY_KEYS: "(slot INTEGER PRIMARY KEY, sequence INTEGER NOT NULL, generation INTEGER, counts TEXT)",
+    # One row, by which these keys expire. `began` is in seconds since 1970.
+    GENERATION: "(number INTEGER PRIMARY KEY, began INTEGER, renewals INTEGER)",
     # Always empty. A request inserts a row and deletes it, to set last_insert_rowid().
     LAST_ROWID: "(id INTEGER PRIMARY KEY)",
 }

@@ -200,7 +200,7 @@ class TestConnections:
         use("default", url, exactly_once=True)
         Customer.objects.create(name="ann")
         with connection.cursor() as cursor:
-            cursor.execute("SELECT count(*) FROM _pyrqlite_commits")
+            cursor.execute("SELECT count(*) FROM _pyrqlite_slots")
             assert cursor.fetchone() == (1,)
         assert connection.introspection.table_names() == ["shop_customer", "shop_order"]
 

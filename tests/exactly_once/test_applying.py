@@ -15,7 +15,6 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.send_write import send_write
 from pyrqlite._engine.session import Session, call_options
@@ -30,10 +29,10 @@ from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader,
 WRITE = "UPDATE t SET n = n + 1"
 TARGET = "/db/execute?blob_array&norwrandom&norwtime&noparse"
 CHANGED = {"rows_affected": 1, "last_insert_id": 9}
-TAKEN = results({"error": f"UNIQUE constraint failed: {IDEMPOTENCY_KEYS}.id"})
+TAKEN = results({"error": f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"})
 REFUSED = results({"rows_affected": 1}, {"error": "CHECK constraint failed: n < 5"})
 LOST = AnswerLost("the connection was reset")
-CREATED = results({}, {})
+CREATED = results(*[{}] * 6, {"last_insert_id": 1})
 
 
 def applied(*items: dict[str, Any]) -> Reply:
@@ -49,10 +48,9 @@ def invalidated(counts: str | None) -> Reply:
 
 
 def prepared(tries: int = 3, **options: Any) -> Session:
-    """A session whose cluster has the table already, and has just trimmed it."""
+    """A session whose cluster has the table already, and knows the generation."""
     made = session(exactly_once=True, **options)
-    made.database.has_idempotency_table = True
-    made.database.trimmed_at = float("inf")
+    made.database.idempotency_keys.note_generation(1)
     made.cluster.once = tenacity.Retrying(
         stop=tenacity.stop_after_attempt(tries),
         wait=tenacity.wait_fixed(7),
@@ -77,13 +75,13 @@ def counts_of(answer: Answer) -> list[tuple[int, int | None]]:
     return [(result.rows_affected, result.last_insert_id) for result in answer.results]
 
 
-def sent_keys(nodes: Nodes) -> set[str]:
+def sent_keys(nodes: Nodes) -> set[tuple[int, ...]]:
     """The ids that stood in requests."""
     return {
-        statement[1]
+        tuple(statement[1:])
         for sent in nodes.sent
         for statement in sent.statements
-        if isinstance(statement, list) and IDEMPOTENCY_KEYS in statement[0]
+        if isinstance(statement, list) and f"INTO {IDEMPOTENCY_KEYS}" in statement[0]
     }
 
 
@@ -119,10 +117,10 @@ class TestSending:
         assert counts_of(play(nodes)) == [(1, 9)]
         (sent,) = nodes.sent
         mark, write, count = sent.statements
-        assert mark[0].startswith(f"INSERT INTO {IDEMPOTENCY_KEYS}")
+        assert mark[0].startswith(f"REPLACE INTO {IDEMPOTENCY_KEYS}")
         assert write == WRITE
         assert count[0].startswith(f"UPDATE {IDEMPOTENCY_KEYS}")
-        assert mark[1:] == count[1:]
+        assert mark[1] == count[1]
         assert "&transaction" in sent.request.target
         assert sent.request.timeout == 3.0
         assert not sent.request.kind.repeatable
@@ -174,7 +172,7 @@ class TestSending:
 class TestTable:
     def fresh(self) -> Session:
         made = prepared()
-        made.database.has_idempotency_table = False
+        made.database.idempotency_keys.expire()
         return made
 
     def test_is_made_once_for_each_cluster(self) -> None:
@@ -206,41 +204,10 @@ class TestTable:
         with pytest.raises(ProgrammingError, match=IDEMPOTENCY_KEYS):
             play(Nodes(gone, CREATED, gone), made=made)
 
-    def test_table_that_another_thread_has_made_again(self) -> None:
-        class Remade(Cluster):
-            """Whenever it is noted that the table is gone another thread makes it."""
-
-            has_idempotency_table = property(lambda self: True, lambda self, value: None)
-
-        made = prepared()
-        made.cluster.__class__ = Remade
-        gone = results({"error": f"no such table: {IDEMPOTENCY_KEYS}"})
-        assert counts_of(play(Nodes(gone, CREATED, applied(CHANGED)), made=made)) == [(1, 9)]
-
     def test_failed_count_is_no_success(self) -> None:
         reply = results({}, CHANGED, {"error": "database or disk is full"})
         with pytest.raises(OperationalError, match="disk"):
             play(Nodes(reply))
-
-    def test_old_ids_are_trimmed_now_and_then(self) -> None:
-        made = prepared()
-        made.database.trimmed_at = None
-        nodes = Nodes(results({}, {}, CHANGED, {}), applied(CHANGED))
-        for _ in range(2):
-            answer = nodes.run(send_write(made, [WRITE], EXECUTE, None, (), begins_with_write=True))
-            assert counts_of(answer) == [(1, 9)]
-        first, second = (sent.statements for sent in nodes.sent)
-        mark, trim, *_ = first
-        assert trim[0].startswith(f"DELETE FROM {IDEMPOTENCY_KEYS}")
-        assert int(mark[1].partition("-")[0]) - int(trim[1]) >= 24 * 3600
-        assert len(second) == 3
-
-    def test_clock_of_the_user_does_not_trim(self) -> None:
-        made = prepared(clock=lambda: 9e9)
-        made.database.trimmed_at = None
-        nodes = Nodes(results({}, {}, CHANGED, {}))
-        play(nodes, made=made)
-        assert int(nodes.sent[0].statements[1][1]) < 5e9
 
 
 class TestLostAnswers:
@@ -280,11 +247,12 @@ class TestLostAnswers:
     def test_duplicated_on_the_way(self) -> None:
         assert counts_of(play(Nodes(TAKEN, invalidated("[1,4]")))) == [(1, 4)]
 
-    def test_taken_but_trimmed_meanwhile(self) -> None:
-        assert counts_of(play(Nodes(LOST, TAKEN, invalidated(None)))) == [(-1, None)]
+    def test_taken_but_restored_meanwhile(self) -> None:
+        with pytest.raises(OutcomeUnknownError, match="replaced"):
+            play(Nodes(LOST, TAKEN, invalidated(None)))
 
     def test_same_text_of_a_later_statement_is_its_own_error(self) -> None:
-        reply = results({}, {"error": f"UNIQUE constraint failed: {IDEMPOTENCY_KEYS}.id"})
+        reply = results({}, {"error": f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"})
         assert play(Nodes(reply)).results[0].error is not None
 
     @pytest.mark.parametrize(
@@ -322,7 +290,7 @@ class TestInvalidation:
         answer = play(nodes)
         assert [result.error for result in answer.results] == ["CHECK constraint failed: n < 5"]
         invalidate, read = nodes.sent[-1].statements
-        assert invalidate[0].startswith("INSERT OR IGNORE")
+        assert invalidate[0].startswith("REPLACE")
         assert read[0].startswith("SELECT")
         assert len(sent_keys(nodes)) == 1
         assert "&transaction&redirect" in nodes.sent[-1].request.target

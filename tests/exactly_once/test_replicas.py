@@ -5,7 +5,10 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
+import pytest
+
 import pyrqlite
+from pyrqlite._engine.idempotency_keys import IdempotencyKeys
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from tests.replicas.nodes import snapshot
 from tests.rqlited import RqlitedNode, wait_until
@@ -43,8 +46,10 @@ def rows(node: RqlitedNode, table: str) -> list[list[Any]]:
 
 
 def test_contents_do_not_depend_on_what_a_connection_remembers(
-    rqlited_factory: NodeFactory,
+    rqlited_factory: NodeFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Each write gets a slot of its own, so that the counts of all are compared.
+    monkeypatch.setattr(IdempotencyKeys, "release", lambda *_, **__: None)
     node = rqlited_factory()
     options: dict[str, Any] = {"autocommit": True, "exactly_once": True}
     with closing(pyrqlite.connect(node.url, **options)) as connection:

@@ -1,0 +1,146 @@
+"""The keys take little space, and a request whose key is gone is still not applied again."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite._engine.database import forget_clusters
+from pyrqlite._engine.idempotency_keys import (
+    GENERATION_SECONDS,
+    KEPT_GENERATIONS,
+    MOST_RENEWALS,
+    REFUSED,
+)
+from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS
+from tests.counts.meter import measure
+from tests.exactly_once.proxy import APPLY, Act, Proxy, around, drop_answer, drop_request, forward
+from tests.servers import RunningServer
+
+MONTH = 30 * 86400
+
+
+class Counter:
+    """A number that short connections raise, and their clock."""
+
+    def __init__(self, url: str) -> None:
+        self.url, self.now = url, time.time()
+        self.run("CREATE TABLE t (n INTEGER CHECK (n >= 0))")
+        self.run("INSERT INTO t VALUES (0)")
+
+    def run(self, sql: str, url: str | None = None) -> Any:
+        with closing(pyrqlite.connect(url or self.url, autocommit=True, exactly_once=True)) as db:
+            cursor = db.execute(sql)
+            return cursor.description and cursor.fetchone()[0]
+
+    def add(self, url: str | None = None) -> None:
+        self.run("UPDATE t SET n = n + 1", url)
+
+    def add_in_new_processes(self, count: int, seconds_between: float) -> None:
+        for _ in range(count):
+            forget_clusters()
+            self.now += seconds_between
+            self.add()
+
+    def value(self) -> int:
+        return int(self.run("SELECT n FROM t"))
+
+    def keys(self) -> int:
+        return int(self.run(f"SELECT count(*) FROM {IDEMPOTENCY_KEYS}"))
+
+
+@pytest.fixture
+def counter(server: RunningServer) -> Iterator[Counter]:
+    made = Counter(server.url)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: made.now)
+        yield made
+
+
+def test_one_row_for_all_writes_of_a_thread(counter: Counter) -> None:
+    for _ in range(2 * KEPT_GENERATIONS):
+        counter.add()
+        with pytest.raises(pyrqlite.IntegrityError):
+            counter.run("UPDATE t SET n = -1")
+        counter.now += GENERATION_SECONDS
+    assert (counter.value(), counter.keys()) == (2 * KEPT_GENERATIONS, 1)
+    assert [measure(counter.add).entries for _ in range(3)] == [2, 1, 1]
+
+
+def test_one_row_for_each_thread(counter: Counter) -> None:
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(counter.add, [counter.url] * 100))
+    assert counter.value() == 100
+    assert counter.keys() <= 8
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_process_has_its_own_row(counter: Counter) -> None:
+    with closing(pyrqlite.connect(counter.url, autocommit=True, exactly_once=True)) as inherited:
+        if not (child := os.fork()):
+            try:
+                inherited.execute("UPDATE t SET n = n + 1")
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+    counter.add()
+    assert (counter.value(), counter.keys()) == (2, 2)
+
+
+def test_the_rows_of_ended_processes_go(counter: Counter) -> None:
+    counter.add_in_new_processes(3 * KEPT_GENERATIONS, GENERATION_SECONDS + 60)
+    assert counter.keys() == KEPT_GENERATIONS
+
+
+def test_a_clock_from_the_future_does_not_keep_them_for_ever(counter: Counter) -> None:
+    counter.add_in_new_processes(1, 100 * MONTH)
+    counter.now -= 100 * MONTH
+    counter.run(f"UPDATE {GENERATION} SET renewals = {MOST_RENEWALS}")
+    counter.add_in_new_processes(KEPT_GENERATIONS, GENERATION_SECONDS)
+    assert counter.keys() == KEPT_GENERATIONS
+
+
+@pytest.mark.parametrize("skew", [-MONTH, 0, MONTH])
+def test_requests_that_come_again_at_any_later_time(counter: Counter, skew: int) -> None:
+    with Proxy(counter.url) as proxy:
+        counter.now += skew
+        counter.add(proxy.url)
+        counter.add(proxy.url)
+        counter.now -= skew
+        for others in range(KEPT_GENERATIONS + 2):
+            for message in proxy.seen:
+                assert (REFUSED.encode() in proxy.forward(message)) == (message.step == APPLY)
+            assert counter.value() == 2 + others
+            counter.add_in_new_processes(1, 2 * MONTH)
+    assert counter.keys() == KEPT_GENERATIONS
+
+
+def test_clocks_that_disagree_do_not_expire_a_key(counter: Counter) -> None:
+    def others() -> None:
+        for step in itertools.islice(itertools.cycle([MONTH, -2 * MONTH, MONTH]), 39):
+            counter.add_in_new_processes(1, step)
+
+    with Proxy(counter.url, {APPLY: [around(bool, drop_answer, others)]}) as proxy:
+        counter.add(proxy.url)
+    assert counter.value() == 40
+
+
+@pytest.mark.parametrize(("act", "applied"), [(drop_answer, 1), (drop_request, 0)])
+def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied: int) -> None:
+    def others() -> None:
+        counter.add_in_new_processes(KEPT_GENERATIONS, MONTH)
+        counter.now -= KEPT_GENERATIONS * MONTH
+
+    with Proxy(counter.url, {APPLY: [act, around(others, forward, bool)]}) as proxy:
+        with pytest.raises(pyrqlite.OutcomeUnknownError, match="expired"):
+            counter.add(proxy.url)
+        counter.add(proxy.url)
+    assert counter.value() == applied + KEPT_GENERATIONS + 1
