@@ -8,7 +8,7 @@ from pyrqlite import connection
 from pyrqlite.constants import UNLIMITED_REDIRECTS
 from pyrqlite.cursors import Cursor
 from pyrqlite.errors import InterfaceError, ProgrammingError
-from pyrqlite.options import DEFAULT_PORT, Options, check_names
+from pyrqlite.options import DEFAULT_PORT, make_options
 from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
 
 if TYPE_CHECKING:
@@ -40,7 +40,6 @@ class Connection(connection.Connection):
         max_redirects: int = UNLIMITED_REDIRECTS,
         **options: Any,
     ) -> None:
-        check_names(options)
         self.timeout = self.connect_timeout = connect_timeout or timeout
         options.setdefault("autocommit", True)
         if scheme is not None:
@@ -53,7 +52,7 @@ class Connection(connection.Connection):
             raise InterfaceError("a port is a number from 1 to 65535")
         port_of_scheme = 443 if scheme == "https" or ssl_context else 80
         super().__init__(
-            Options(
+            make_options(
                 host=host,
                 port=port_of_scheme if port is None else int(port),
                 ssl_context=ssl_context,

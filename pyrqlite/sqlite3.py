@@ -23,7 +23,7 @@ from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 from pyrqlite._sql.statement import parse, split
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
-from pyrqlite.options import Options, check_names
+from pyrqlite.options import make_options
 
 if TYPE_CHECKING:
     from typing import Self
@@ -129,7 +129,6 @@ class Connection(pyrqlite.Connection):
         **options: Any,
     ) -> None:
         """Open the connection: `connect` describes the arguments."""
-        check_names(options)
         if autocommit not in (True, False, LEGACY_TRANSACTION_CONTROL):
             raise ValueError(
                 "autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL"
@@ -140,7 +139,7 @@ class Connection(pyrqlite.Connection):
         if autocommit != LEGACY_TRANSACTION_CONTROL:
             isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either
         super().__init__(
-            Options(
+            make_options(
                 target,
                 lock_timeout=timeout,
                 detect_types=detect_types,

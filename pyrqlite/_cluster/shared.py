@@ -36,6 +36,10 @@ class Shared(Generic[T]):
         with self._lock:
             return [*(value for value, _ in self._used.values()), *self._idle.values()]
 
+    def users(self, key: Hashable) -> int:
+        """Return how many use the object of this key."""
+        return self._used.get(key, (None, 0))[1]
+
     def acquire(self, key: Hashable, make: Callable[[], T]) -> T:
         """Return the object of this key. If there is none, make it after the last one has been closed."""
         if key is None:

@@ -41,6 +41,9 @@ class SchemaCache:
         self.schema: Schema | None = None
         self.time = 0
         self.expires_at = 0.0
+        # A hash of the definitions and their version. Until `doubted_until` it is enough to compare that.
+        self.digest = 0
+        self.doubted_until = 0.0
 
     def is_fresh(self) -> bool:
         """Return whether the schema may be used without loading it again."""
@@ -60,7 +63,12 @@ class SchemaCache:
 
     def expire(self) -> None:
         """Load the schema again before its next use."""
-        self.expires_at = 0.0
+        self.expires_at = self.doubted_until = 0.0
+
+    def doubt(self) -> None:
+        """Compare the schema with that of the leader before its next use."""
+        if self.schema is not None and self.expires_at:
+            self.expires_at, self.doubted_until = 0.0, self.expires_at
 
 
 class Database:
@@ -117,11 +125,23 @@ def acquire(options: Options, *, for_loop: bool = False) -> Database:
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
         if not for_loop or options.is_embedded:
-            database.cluster.open_transport()
+            check_same_server(options, database, database.cluster.open_transport())
     except BaseException:
         release(options, database)
         raise
     return database
+
+
+def check_same_server(options: Options, database: Database, transport: object) -> None:
+    """Doubt what was kept for a new connection, unless a socket has stayed open.
+
+    Another server may have the address now, and count the same version for other tables.
+    """
+    if options.is_embedded or _databases.users(options.shared_by()) > 1:
+        return
+    if not getattr(transport, "has_idle_socket", False):  # a session of the user does not tell
+        database.schema_cache.doubt()
+        database.row_keys.clear()
 
 
 def release(options: Options, database: Database) -> None:

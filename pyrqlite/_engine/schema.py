@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from time import monotonic
 
 from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.session import Session, send_query, send_repeatable
@@ -18,6 +19,8 @@ from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, sc
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 
+_DEFINITIONS_AND_VERSION = SCHEMA_QUERIES[:2]
+
 
 def current_schema(session: Session) -> Flow[Schema | None]:
     """Return the schema as it was at most a minute ago; None if the user may not read it.
@@ -25,12 +28,27 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     It is read at the level strong: at any other level, a node that has just started may show an older one.
     """
     cache = session.database.schema_cache
-    if cache.is_fresh():
+    if cache.is_fresh() or (yield from _confirm(session)):
         return cache.schema
     repairs = yield from _load(session)
     if repairs and (yield from _repair_tracking(session, repairs)):
         yield from _load(session)
     return cache.schema
+
+
+def _confirm(session: Session) -> Flow[bool]:
+    """Return whether the schema was only in doubt, and is that of the leader. This takes no Raft entry."""
+    cache = session.database.schema_cache
+    if monotonic() >= cache.doubted_until:
+        return False
+    answer = yield from send_query(session, _DEFINITIONS_AND_VERSION)
+    if _digest(answer.results) == cache.digest:
+        cache.expires_at = cache.doubted_until  # 0 if it has expired meanwhile
+    return cache.is_fresh()
+
+
+def _digest(results: Sequence[Result]) -> int:
+    return hash(str([result.values for result in results[: len(_DEFINITIONS_AND_VERSION)]]))
 
 
 def _load(session: Session) -> Flow[list[str]]:
@@ -49,6 +67,7 @@ def _load(session: Session) -> Flow[list[str]]:
     schema, tracked = schema_from_results(results, cache.schema), tracking.names_in(clock)
     session.database.created_tables.clear()
     cache.put(schema, session.database.clock.read(clock))
+    cache.digest = _digest(results)
     session.database.clock.has_tracking = bool(tracked)
     return tracking.repairs(schema, tracked)
 

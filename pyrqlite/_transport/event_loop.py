@@ -211,6 +211,11 @@ class AsyncioTransport:
             raise NotSent(reason(error)) from error
 
     @property
+    def has_idle_socket(self) -> bool:
+        """Whether some node has kept a connection open."""
+        return any(idle and idle[-1].is_usable for idle in self._idle.values())
+
+    @property
     def is_busy(self) -> bool:
         """Whether a request is running."""
         return bool(self._transfers) or any(limit.is_used for limit in self._limits.values())

@@ -184,6 +184,15 @@ class Urllib3Transport:
             connection.close()
         return None
 
+    @property
+    def has_idle_socket(self) -> bool:
+        """Whether some node has kept a connection open."""
+        for node, idle in list(self._idle.items()):
+            if connection := self._take_idle(node):
+                idle.append(connection)
+                return True
+        return False
+
     def _take_all(self) -> list[_Connection]:
         idle, self._idle = self._idle, {}
         return [connection for connections in idle.values() for connection in connections]

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._connection_base import BaseConnection
-from pyrqlite._engine.database import Database, acquire, release
+from pyrqlite._engine.database import Database, acquire, check_same_server, release
 from pyrqlite._engine.read import last_write
 from pyrqlite._engine.transaction.control import (
     abandon_block,
@@ -91,6 +91,7 @@ class AsyncConnection(BaseConnection[R]):
         except BaseException:
             release(self.options, database)
             raise
+        check_same_server(self.options, database, self._transport)
         return database
 
     async def run(self, flow: Flow[T]) -> T:

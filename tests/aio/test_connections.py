@@ -15,7 +15,6 @@ import requests
 
 import pyrqlite
 from pyrqlite import InterfaceError, OperationalError, ProgrammingError, Row, aio
-from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite.aio import AsyncConnection, AsyncCursor
 from tests.unit.transport.socket_server import SocketServer, answer, no_response
 
@@ -293,21 +292,7 @@ class TestSharing:
 
         with SocketServer(*[[served] * 20] * 8) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}"))
-            # The first three each opened a socket, as nobody else held it; then it was kept.
-            assert server.opened == 4
-
-    def test_the_last_one_closes_them(self) -> None:
-        async def main(url: str) -> None:
-            first, second = await aio.connect(url), await aio.connect(url)
-            transport = first._transport
-            assert isinstance(transport, AsyncioTransport)
-            assert second._transport is transport
-            await first.close()
-            assert not transport._closed
-            await second.close()
-            assert transport._closed
-
-        asyncio.run(main("http://127.0.0.1:1"))
+            assert server.opened == 1
 
     def test_what_is_known_is_shared_with_the_other_world(self, url: str) -> None:
         async def main() -> None:

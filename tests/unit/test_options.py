@@ -23,6 +23,7 @@ import pyrqlite
 import pyrqlite.aio
 from pyrqlite import InterfaceError, dbapi2
 from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._engine.database import forget_clusters
 from pyrqlite._engine.session import CallOptions
 from pyrqlite._protocol.endpoints import parameters_of
 from pyrqlite._transport import TransportOptions
@@ -529,7 +530,7 @@ class TestSharing:
     def test_other_ways_other_clusters(self, other: dict[str, Any]) -> None:
         assert not self.shared({"host": "h"}, {"host": "h", **other})
 
-    def test_last_one_closes(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_it_outlives_the_last_connection(self, monkeypatch: pytest.MonkeyPatch) -> None:
         closed: list[str] = []
         first, second = pyrqlite.connect(host="h3"), pyrqlite.connect(host="h3")
         shared: Cluster = first.session.cluster
@@ -538,6 +539,8 @@ class TestSharing:
         first.close()
         assert closed == []
         second.close()
+        assert closed == []
+        forget_clusters()
         assert closed == ["closed"]
         third = pyrqlite.connect(host="h3")
         assert third.session.cluster is not shared

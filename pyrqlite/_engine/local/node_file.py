@@ -101,7 +101,7 @@ class NodeFile:
         self._accesses: list[tuple[Any, ...]] = []
         self._seen = Known(0, 0)
         self._retry_at = self._until = 0.0
-        with_lock(self)
+        with_lock(self, NodeFile.close)  # it is still open if the fork has not run `_before_fork`
 
     def columns_of(self, query: Query) -> Columns | None:
         """Return the columns of a query; None if the file cannot answer it, now or ever."""
