@@ -7,6 +7,7 @@ are sent in one piece: http.client sends two, which costs a system call on eithe
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import math
 import select
@@ -46,8 +47,8 @@ _SENT_AT_ONCE = 1 << 18
 # An idle connection takes so many bytes without waiting.
 _SMALL = 1 << 13
 _MOST_IDLE = 64  # for each node
-# A forked process keeps its parent's sockets open: to close them could end TLS in the parent's name.
-_inherited: list[object] = []
+# A forked process keeps its parent's sockets until it ends, and never uses them.
+_inherited: list[_Connection] = []
 _refused_early = contextlib.suppress(BrokenPipeError, ConnectionResetError)
 
 
@@ -203,6 +204,14 @@ class Urllib3Transport:
     def close(self) -> None:
         self._closed = True
         for connection in self._take_all():
+            connection.close()
+
+
+@atexit.register
+def _close_inherited() -> None:
+    """Close the copies that this process has. That sends nothing, so the parent can go on."""
+    for connection in _inherited:
+        with contextlib.suppress(OSError):  # a daemon closes all descriptors
             connection.close()
 
 

@@ -30,7 +30,7 @@ from tests.servers import RunningServer
 from tests.worlds import SYNC, World
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)"
-READ = "SELECT * FROM t WHERE id = 1"
+READ = "SELECT id, v FROM t WHERE id = 1"
 
 
 def page(url: str, sql: str = READ, world: World = SYNC, **options: Any) -> Any:
@@ -122,7 +122,7 @@ def test_a_renewed_certificate(tls_url: str, files: Files, world: World, tmp_pat
 
 def test_other_credentials(world: World, tmp_path: Path) -> None:
     users = write_users([User("ann", "right", ("all",))], tmp_path)
-    with EmbeddedServer(None, Options(auth=users)) as server:
+    with EmbeddedServer(None, Options(auth=str(users))) as server:
         page(server.url, TABLE, world, user="ann", password="right")
         with pytest.raises(pyrqlite.AccessDeniedError):
             page(server.url, READ, world, user="ann", password="wrong")
@@ -139,10 +139,12 @@ def test_only_the_latest_clusters_are_kept(
 
 def test_another_server_at_the_same_address(world: World) -> None:
     port = free_port()
-    for column in "ab":
+    for declared in "DATE", "TEXT":
         with EmbeddedServer(None, Options(port=port)) as server:
-            send_once(server.url, "POST", "/db/execute", f'["CREATE TABLE t ({column})"]'.encode())
-            assert page(server.url, "SELECT * FROM t", world)[0][0] == column
+            send_once(
+                server.url, "POST", "/db/execute", f'["CREATE TABLE t (v {declared})"]'.encode()
+            )
+            assert page(server.url, "SELECT v FROM t", world)[0][1].upper() == declared
 
 
 PROGRAM = """
@@ -184,7 +186,7 @@ from django.db import connection
 from tests.counts.meter import measure
 
 def page():
-    connection.cursor().execute("SELECT * FROM t")
+    connection.cursor().execute("SELECT id, v FROM t")
     request_finished.send(None)
     assert connection.connection is None
 
