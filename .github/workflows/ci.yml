@@ -41,6 +41,8 @@ jobs:
           python-version: ${{ matrix.python }}
       - uses: ./.github/install-rqlited
         if: contains(fromJSON('["test", "test-slow"]'), matrix.environment)
+      - run: sudo apt-get update && sudo apt-get install --yes haproxy
+        if: matrix.environment == 'test-slow'
       - run: python -m pip install --constraint constraints.txt tox-uv
       - run: python -m tox run -e ${{ matrix.environment }}
 

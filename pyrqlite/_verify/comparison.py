@@ -26,12 +26,16 @@ from pyrqlite._verify.report import ComparedNode, ComparedRow, Report, TableRepo
 from pyrqlite._verify.tables import COPY, SCHEMA, ComparedTable, Key, Sql, end_of_piece, find_tables
 from pyrqlite._verify.untracked_writes import find_untracked
 from pyrqlite.connection import Connection
-from pyrqlite.errors import DatabaseError, OperationalError, ProgrammingError
+from pyrqlite.errors import DatabaseError, OperationalError, ProgrammingError, UnreachableError
 from pyrqlite.options import Options, resolve
 
 ComparedRows = list[tuple[Any, ...]]
 
 _ENDPOINT = EXECUTE._replace(is_transaction=True)
+_NEEDS_ADDRESSES = (
+    "To compare the nodes, each must be reached at an address of its own. Behind a load balancer, run this where "
+    "their advertised addresses work, or name an address for each node and add ?discovery=false"
+)
 
 
 def verify(
@@ -93,6 +97,11 @@ def _members(connection: Connection, wait: float) -> list[ComparedNode]:
             raise OperationalError("none of the nodes leads the cluster: name its leader, too")
         time.sleep(0.1)
     members = {node.id: _member(connection, node) for node in listed}
+    addresses = Counter(member.address for member in members.values())
+    for member in members.values():
+        # The driver might compare one node with itself.
+        if member.problem is None and addresses[member.address] > 1:
+            member.problem = f"other nodes have the same address. {_NEEDS_ADDRESSES}"
     return sorted(members.values(), key=lambda member: not member.leader)
 
 
@@ -101,6 +110,8 @@ def _ask_node(connection: Connection, url: str) -> NodeInfo:
         store = connection.admin.status("store", node=url)
     except OperationalError as error:
         return NodeInfo(url, "", url, True, False, False, error=str(error))
+    if len(connection.options.nodes()) == 1 < len(store.get("nodes") or ()):
+        raise OperationalError(f"{url} is only one address of several nodes. {_NEEDS_ADDRESSES}")
     leads = (store.get("leader") or {}).get("node_id") == store["node_id"]
     return NodeInfo(store["node_id"], store["addr"], url, True, leads, True)
 
@@ -246,6 +257,10 @@ class _Comparison:
             yield
         except _LateError as error:
             member.problem = str(error)
+        except UnreachableError as error:
+            member.problem = (
+                f"cannot be reached from here: {error.attempts[-1].cause}. {_NEEDS_ADDRESSES}"
+            )
         except DatabaseError as error:
             if not error.attempts:  # the node has answered, with an error of SQLite
                 report.problems[member.id] = str(error)

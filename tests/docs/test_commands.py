@@ -67,6 +67,7 @@ OTHER_BLOCKS = [
     ("docker-compose.md", "yaml", "test_cluster_pages.py"),
     ("first-steps.md", "py", "test_examples_that_need_more"),
     ("kubernetes.md", "yaml", "test_cluster_pages.py"),
+    ("load-balancers.md", "cfg", "tests/integration/test_load_balancer.py"),
     ("local-reads.md", "yaml", "not run: needs Docker"),
     ("local-reads.md", "yaml", "not run: needs Kubernetes"),
     ("logs-and-traces.md", "text", "not run: an example of a log"),
