@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from pyrqlite._engine import own_writes
 from pyrqlite._engine.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
@@ -90,6 +91,16 @@ def clean_process() -> Iterator[None]:
     yield
     give_transports_back()
     forget_clusters()
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_writes(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Neither earlier tests nor a busy machine must decide what a read sends."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(own_writes, "_last_writes", own_writes.LastWrites())
+        if not request.node.get_closest_marker("slow"):
+            patch.setattr(own_writes, "_RESTART_SECONDS", 1e6)
+        yield
 
 
 @pytest.fixture(autouse=True)

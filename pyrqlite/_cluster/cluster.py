@@ -54,6 +54,8 @@ class Cluster:
         self.max_redirects = (
             None if options.max_redirects == UNLIMITED_REDIRECTS else options.max_redirects
         )
+        # When an attempt to send a request has last failed, by perf_counter().
+        self.failed_at = float("-inf")
         self.log_values = options.log_values
         self._options = options
         with_lock(self)

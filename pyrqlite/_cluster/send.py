@@ -174,6 +174,7 @@ class _Failover:
         )
         self._tried.add(node)
         self._attempts.append(attempt_at(node, cause))
+        self._cluster.failed_at = time.perf_counter()
         if isinstance(origin, DeadlineExceeded):
             raise self._error() from origin
         action = action_after(failure, self._kind)

@@ -13,6 +13,7 @@ from pyrqlite._cluster.shared import Shared
 from pyrqlite._engine.idempotency_keys import IdempotencyKeys
 from pyrqlite._engine.key_ranges import KeyRanges
 from pyrqlite._engine.local.file_freshness import FileFreshness
+from pyrqlite._engine.own_writes import OwnWrites
 from pyrqlite._engine.transaction.lock_queue import LocalQueue
 from pyrqlite._engine.transaction.versions import Clock
 from pyrqlite._protocol.capabilities import Capabilities
@@ -81,6 +82,7 @@ class Database:
         self.schema_cache = SchemaCache()
         self.clock = Clock()
         self.local = None if options.local is None else FileFreshness(options.local)
+        self.own_writes = None if options.is_embedded else OwnWrites()
         self.row_keys = KeyRanges()
         self.locks = LocalQueue()
         # The driver's tables that this process has made. The cached schema may be older.
@@ -101,7 +103,9 @@ class Database:
         return table in self.created_tables or (schema is not None and table in schema.tables)
 
     def note_write(self, time: int | None) -> None:
-        """Note the time of an own write, which the local file has to reach; None if it is not known."""
+        """Note the time of an own write, which later reads have to see; None if it is not known."""
+        if time is None and self.own_writes is not None:
+            self.own_writes.note_unknown_write()
         if self.local is None:
             return
         self.clock.note(time or 0)

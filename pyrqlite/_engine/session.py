@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
+from time import perf_counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyrqlite._cluster.cluster import Cluster
@@ -20,18 +21,21 @@ from pyrqlite._engine.database import Database
 from pyrqlite._engine.idempotency_keys import IdempotencyKey
 from pyrqlite._engine.outcome import ConnectionState as ConnectionState
 from pyrqlite._engine.outcome import Outcome as Outcome
+from pyrqlite._engine.own_writes import OwnWrites, Server
+from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._transport.io import Flow, Request, RequestKind
-from pyrqlite.errors import InterfaceError, InternalError
+from pyrqlite.errors import InterfaceError, InternalError, OperationalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
 if TYPE_CHECKING:
     from pyrqlite._engine.transaction.transaction import Transaction
 
 DEFAULT: Any = object()
+_WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
 
 
@@ -150,10 +154,62 @@ def send_statements(
     timeout: float | None,
     kind: RequestKind,
 ) -> Flow[Answer]:
-    """Send statements and return the answer.
+    """Send statements and return the answer. That of the leader has all that this process has written.
 
     Raises the error of the request as a whole; those of statements are in their results.
     """
+    own = session.database.own_writes
+    if own and kind is RequestKind.READ and endpoint.level in (None, "weak") and own.has_any:
+        return (yield from _read_own_writes(session, own, endpoint, items, timeout))
+    sent_at = perf_counter()
+    answer, server = yield from _send(session, endpoint, items, timeout, kind)
+    if own and kind in _WRITES and not endpoint.is_queued:
+        own.note_write(server, sent_at, versions.noted_time(items, answer.results))
+    return answer
+
+
+def _read_own_writes(
+    session: Session,
+    own: OwnWrites,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+) -> Flow[Answer]:
+    """Read at the level weak; at a higher one if that may lack a write of this process."""
+    cluster, kind = session.cluster, RequestKind.READ
+    confirmed, sent_at = own.confirmation(), perf_counter()
+    with_time = [versions.TIME, *items]
+    if confirmed is not None and cluster.failed_at < confirmed.at:
+        if confirmed.server is None or own.may_have_restarted():
+            answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+            is_current = own.check(confirmed, sent_at, versions.time_in(answer.results.pop(0)))
+        else:
+            answer, server = yield from _send(session, endpoint, items, timeout, kind)
+            is_current = True
+        if is_current and server == confirmed.server and cluster.failed_at < confirmed.at:
+            return answer
+        sent_at = perf_counter()
+    try:
+        endpoint = endpoint._replace(level="linearizable")
+        answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+    except OperationalError as error:
+        # At that level the leader waits only for a second until it has applied its log.
+        if "timeout waiting for fsm" not in str(error):
+            raise
+        endpoint = endpoint._replace(level="strong")
+        answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+    own.confirm(server, sent_at, versions.time_in(answer.results.pop(0)))
+    return answer
+
+
+def _send(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
+) -> Flow[tuple[Answer, Server]]:
+    """Send statements as they are. Return the answer, and the server that has run them."""
     capabilities = session.database.capabilities
     if not capabilities.is_supported:
         raise capabilities.too_old()
@@ -177,7 +233,7 @@ def send_statements(
     was_weak = endpoint.level == "linearizable" and not capabilities.has_linearizable_reads
     if kind.repeatable and (was_weak or not capabilities.is_supported):
         # Only this answer has shown that the node is old.
-        return (yield from send_statements(session, endpoint, items, timeout, kind))
+        return (yield from _send(session, endpoint, items, timeout, kind))
     try:
         answer = parse_answer(answered.body)
     except InternalError as error:
@@ -193,7 +249,9 @@ def send_statements(
     results = answer.results
     if len(results) != len(items) and first_error(results) is None and not endpoint.is_queued:
         raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
-    return answer
+    if session.cluster.nodes.proxy is not None:
+        return answer, None
+    return answer, (answered.node, answered.headers.get("x-rqlite-served-by", ""))
 
 
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:

@@ -132,7 +132,7 @@ class Clock:
 
     def read(self, result: Result) -> int:
         """Return the time in the result of CLOCK; 0 if there is no version table yet."""
-        found = 0 if result.error is not None else result.values[0][0] or 0
+        found = time_in(result)
         self.note(found)
         return found
 
@@ -169,6 +169,20 @@ def check_and_note(
     if inserted is None:
         return [_NOTE, now, write_set, _json_object(seen)]
     return [_NOTE_INSERTED, now, write_set, _json_object(seen), Partition.by_key(inserted).prefix]
+
+
+def noted_time(items: Sequence[Item], results: Sequence[Result]) -> int:
+    """Return the time to which a transaction has moved the clock at least; 0 if it has not."""
+    if results and results[-1].error is None:
+        for statement in reversed(items):
+            if statement[0] in (_NOTE, _NOTE_INSERTED):
+                return int(statement[1])
+    return 0
+
+
+def time_in(result: Result) -> int:
+    """Return the time in the result of TIME or CLOCK; 0 if there is no version table yet."""
+    return 0 if result.error is not None else result.values[0][0] or 0
 
 
 def assert_schema(expected: Fingerprint) -> Item:
