@@ -60,6 +60,7 @@ def test_new_leader_that_has_not_applied_the_write(
         for node in cluster.nodes:
             node.kill()
         for node in followers:
+            node.join = ()  # it would exit when the old leader does not answer
             node.spawn()
         for node in followers:
             node.wait_answering()

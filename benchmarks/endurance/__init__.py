@@ -1,0 +1,1 @@
+"""Bank transfers under gunicorn, while one fault follows the other."""

@@ -1,0 +1,60 @@
+"""Machines as network namespaces, each with a firewall. A machine is named by its address."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterable
+
+# This process and the load balancer.
+HUB = "10.0.0.10"
+
+
+def on(machine: str) -> list[str]:
+    """Return the start of a command that runs on a machine."""
+    return [] if machine == HUB else ["ip", "netns", "exec", machine]
+
+
+def _run(machine: str, command: str) -> str:
+    return subprocess.check_output([*on(machine), *command.split()], text=True)
+
+
+def create(machines: Iterable[str]) -> None:
+    """Join the machines by a bridge. This process must have a network and mounts of its own."""
+    _run(HUB, "mount -t tmpfs none /run")
+    _run(HUB, "ip link set lo up")
+    _run(HUB, "ip link add hub up type bridge")
+    _run(HUB, f"ip address add {HUB}/24 dev hub")
+    for number, machine in enumerate(machines):
+        _run(HUB, f"ip netns add {machine}")
+        _run(
+            HUB, f"ip link add port{number} up master hub type veth peer name eth0 netns {machine}"
+        )
+        _run(machine, f"ip address add {machine}/24 dev eth0")
+        _run(machine, "ip link set eth0 up")
+        _run(machine, "ip link set lo up")
+
+
+def cut(machine: str, others: Iterable[str]) -> None:
+    """Drop all packets between a machine and others. The receivers do that, so the senders get no error."""
+    for other in others:
+        _run(machine, f"iptables -A INPUT -s {other} -j DROP")
+        _run(other, f"iptables -A INPUT -s {machine} -j DROP")
+
+
+def forget_connections(machine: str, port: int) -> None:
+    """Drop the packets of the open connections from a machine to a port. New connections work."""
+    for line in _run(machine, f"ss -Htn state established dport = :{port}").splitlines():
+        (_, own_port), (peer, _) = (end.split(":") for end in line.split()[2:4])
+        _run(peer, f"iptables -A INPUT -p tcp -s {machine} --sport {own_port} -j DROP")
+        _run(machine, f"iptables -A INPUT -p tcp -s {peer} --dport {own_port} -j DROP")
+
+
+def hide(machine: str, others: Iterable[str]) -> None:
+    """Keep a machine from hearing others for good: `heal` leaves this table alone."""
+    _run(machine, f"iptables -t mangle -A INPUT -s {','.join(others)} -j DROP")
+
+
+def heal(machines: Iterable[str]) -> None:
+    """Undo `cut` and `forget_connections`."""
+    for machine in (HUB, *machines):
+        _run(machine, "iptables -F")
