@@ -54,7 +54,7 @@ class Cluster:
         self.max_redirects = (
             None if options.max_redirects == UNLIMITED_REDIRECTS else options.max_redirects
         )
-        # When an attempt to send a request has last failed, by perf_counter().
+        # When an attempt to send a request has last failed, by perf_counter(). Redirects do not count.
         self.failed_at = float("-inf")
         self.log_values = options.log_values
         self._options = options

@@ -174,7 +174,6 @@ class _Failover:
         )
         self._tried.add(node)
         self._attempts.append(attempt_at(node, cause))
-        self._cluster.failed_at = time.perf_counter()
         if isinstance(origin, DeadlineExceeded):
             raise self._error() from origin
         action = action_after(failure, self._kind)
@@ -199,6 +198,7 @@ class _Failover:
             return (yield from self._follow(node, origin))
         if action not in (Action.WAIT, Action.ELSEWHERE):
             raise self._with_attempts(_final_error(self._request, origin, cause, action))
+        self._cluster.failed_at = time.perf_counter()
         self._response = origin
         self._may_wait |= action is Action.WAIT
         return self._another()
@@ -216,6 +216,7 @@ class _Failover:
 
     def _note_broken(self, node: Node, error: TransportError) -> None:
         self._cluster.update_soon()
+        self._cluster.failed_at = time.perf_counter()
         if isinstance(error, NodeUnresponsive) and self._nodes.known == [node]:
             return  # there is no other way to find
         if self.proxy is not None:
