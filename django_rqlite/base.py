@@ -201,8 +201,14 @@ class DatabaseWrapper(SQLiteWrapper):
         return bool(self.connection.options.isolation_level.upper() == "SERIALIZABLE")
 
     def create_cursor(self, name: str | None = None) -> Cursor:
-        """Return a new cursor."""
-        return Cursor(self.connection)
+        """Return a new cursor. If it has a name, its result is a stream, as with PostgreSQL."""
+        cursor = Cursor(self.connection)
+        return cursor.with_streams() if name else cursor
+
+    @async_unsafe
+    def chunked_cursor(self) -> Any:
+        """Return the cursor for `QuerySet.iterator()`."""
+        return self._cursor(name="stream")
 
     @async_unsafe
     def close(self) -> None:

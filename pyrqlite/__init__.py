@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from pyrqlite._sql.identifiers import fold, quote_name
     from pyrqlite._sql.schema import INTERNAL_PREFIX
     from pyrqlite.connection import Connection, connect, run_transaction
-    from pyrqlite.cursor import Cursor
+    from pyrqlite.cursor import Cursor, Stream
     from pyrqlite.errors import (
         AccessDeniedError,
         DatabaseError,
@@ -96,6 +96,7 @@ __all__ = [
     "Row",
     "RowcountWarning",
     "SerializationError",
+    "Stream",
     "Time",
     "TimeFromTicks",
     "Timestamp",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from pyrqlite._sql.schema import affinity_of
@@ -29,6 +29,67 @@ def arrow_stream(columns: Sequence[tuple[str, str | None]], rows: Sequence[tuple
     except ImportError:
         return _with_nanoarrow(names, arrays, len(rows))
     return pa.Table.from_arrays([pa.array(column, kind) for kind, column in arrays], names=names)
+
+
+class ColumnTypes:
+    """Finds the schema of a stream, which Arrow needs before the first batch."""
+
+    def __init__(self, columns: Sequence[tuple[str, str | None]]) -> None:
+        self._columns = columns
+        # For each column, one value of each type.
+        self._samples: list[dict[type, Any]] = [{} for _ in columns]
+
+    def add(self, rows: Sequence[tuple[Any, ...]]) -> None:
+        """Look at more rows."""
+        for sample, values in zip(self._samples, zip(*rows, strict=True), strict=False):
+            sample.update(zip(map(type, values), values, strict=True))
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether further rows should fit. In a DECIMAL or an expression, a REAL may follow integers."""
+        return all(
+            sample.keys() - {int, type(None)}
+            or (declared and affinity_of(declared) != "NUMERIC")
+            or (declared in ("bool", "boolean") and int in sample)
+            for (_, declared), sample in zip(self._columns, self._samples, strict=True)
+        )
+
+    def schema(self) -> Any:
+        """Return the schema for the rows so far. Raises DataError and NotSupportedError."""
+        return _pyarrow().schema(
+            (name, _typed(name, declared, [*sample.values()])[0])
+            for (name, declared), sample in zip(self._columns, self._samples, strict=True)
+        )
+
+
+def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
+    """Return rows as a RecordBatch. Raises DataError if they do not fit the schema."""
+    pa = _pyarrow()
+    examples = {pa.type_for_alias(name): kind() for kind, name in _TYPES.items()}
+    arrays = []
+    for field, column in zip(schema, zip(*rows, strict=True), strict=True):
+        # The example stands for the earlier batches.
+        kind, values = _typed(field.name, None, (examples.get(field.type), *column))
+        if field.type != kind:
+            raise DataError(
+                f"the column {field.name!r} has floating-point numbers after batches of integers: convert them "
+                "in the query, by CAST(... AS REAL)"
+            )
+        arrays.append(pa.array(values[1:], kind))
+    return pa.RecordBatch.from_arrays(arrays, schema=schema)
+
+
+def batch_reader(schema: Any, batches: Iterator[Any]) -> Any:
+    """Return an object with `__arrow_c_stream__` that takes each batch when it is asked for."""
+    return _pyarrow().RecordBatchReader.from_batches(schema, batches)
+
+
+def _pyarrow() -> Any:
+    try:
+        import pyarrow as pa
+    except ImportError:
+        raise NotSupportedError("Arrow batches need another package: pip install pyarrow") from None
+    return pa
 
 
 def _typed(name: str, declared: str | None, values: Sequence[Any]) -> tuple[str, Sequence[Any]]:

@@ -1,4 +1,4 @@
-"""What a cursor does without a server: results, rows, fetching. A result arrives complete.
+"""What a cursor does without a server: results, rows, fetching.
 
 The methods that talk to the server are generators. `Cursor` and `AsyncCursor` run them, and return what they return
 without a step of their own: an interrupt between two steps could hide that a write was applied.
@@ -6,6 +6,7 @@ without a step of their own: an interrupt between two steps could hide that a wr
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from types import TracebackType
@@ -15,6 +16,7 @@ from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import CallOptions, Outcome, pending_writes
+from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
 from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
@@ -52,6 +54,8 @@ class BaseCursor(Generic[R]):
     arraysize = 1
 
     _connection: BaseConnection
+    # If the result is a stream, the rows after `_rows`.
+    _batches: Batches | None = None
 
     def __init__(self, connection: BaseConnection, options: CallOptions | None = None) -> None:
         self._connection = connection
@@ -78,7 +82,14 @@ class BaseCursor(Generic[R]):
             operation, parameters = bind_template(operation, parameters)
         options_of_call = self._begin(operation, options)
         session = self._connection.session
-        outcome = yield from execute(session, operation, parameters, options_of_call)
+        if session.streams:
+            yield from read_ahead(session, operation)
+        if options_of_call.batch_rows:
+            outcome, self._batches = yield from open_stream(
+                session, operation, parameters, options_of_call
+            )
+        else:
+            outcome = yield from execute(session, operation, parameters, options_of_call)
         self._set_result(outcome)
         return self
 
@@ -88,6 +99,8 @@ class BaseCursor(Generic[R]):
         """Run one statement for each row of parameters, and return this cursor."""
         options_of_call = self._begin(operation, options)
         session = self._connection.session
+        if session.streams:
+            yield from read_ahead(session, operation)
         outcome = yield from execute_many(session, operation, rows, options_of_call)
         self._set_result(outcome)
         return self
@@ -95,6 +108,7 @@ class BaseCursor(Generic[R]):
     def _executescript(self, script: str) -> Flow[Self]:
         """Run the statements of a script, and return this cursor."""
         options = self._begin(script, {})
+        yield from read_ahead(self._connection.session, None)
         yield from execute_script(self._connection.session, script, options)
         return self
 
@@ -108,17 +122,32 @@ class BaseCursor(Generic[R]):
         options_of_call = self._defaults.replace(**options) if options else self._defaults
         self._rows, self._position, self.rowcount, self._rowid = None, 0, -1, None
         self._columns = self._description = self._names = None
+        if self._batches is not None:
+            self._batches.close()
+            self._batches = None
         del self.messages[:]
         return options_of_call
+
+    def with_streams(self) -> Self:
+        """Let the fetch methods read each later result as a stream, and return this cursor. ORMs need that.
+
+        :meta private:
+        """
+        self._defaults = self._defaults.replace(batch_rows=BATCH_ROWS)
+        return self
 
     def close(self) -> None:
         """Drop the rows. The cursor cannot be used after this; its counts can still be read."""
         self._rows, self._closed = None, True
+        if self._batches is not None:
+            self._batches.close()
 
     def __iter__(self) -> Iterator[R]:
         return self
 
     def __next__(self) -> R:
+        if self._batches is not None:
+            self._buffer(self._batches, 1)
         if self._position >= len(self._result()):
             raise StopIteration
         return self.fetchone()  # type: ignore[return-value]  # it is not the end
@@ -186,8 +215,8 @@ class BaseCursor(Generic[R]):
 
     @property
     def rownumber(self) -> int | None:
-        """The index of the next row, from 0; None if there is no result."""
-        return None if self._rows is None else self._position
+        """The index of the next row, from 0; None if there is no result, or it is a stream."""
+        return None if self._rows is None or self._batches else self._position
 
     # Without a row factory the result is Any, as in `sqlite3`: programs use the row without looking for None.
     @overload
@@ -201,6 +230,8 @@ class BaseCursor(Generic[R]):
 
         Raises ProgrammingError if the cursor is closed, or the last statement has no result.
         """
+        if self._batches is not None:
+            self._buffer(self._batches, 1)
         rows = self._rows or self._result()
         if self._position >= len(rows):
             return None
@@ -213,8 +244,10 @@ class BaseCursor(Generic[R]):
 
         Raises ProgrammingError if the cursor is closed, or the last statement has no result, or `size` is negative.
         """
-        rows = self._result()
         wanted = self.arraysize if size is None else size
+        if self._batches is not None:
+            self._buffer(self._batches, wanted)
+        rows = self._result()
         if wanted < 0:
             raise ProgrammingError(f"fetchmany cannot fetch {wanted} rows: pass 0 or more")
         found = list(rows[self._position : self._position + wanted])
@@ -226,6 +259,8 @@ class BaseCursor(Generic[R]):
 
         Raises ProgrammingError if the cursor is closed, or the last statement has no result.
         """
+        if self._batches is not None:
+            self._buffer(self._batches, math.inf)
         rows = self._result()
         found = list(rows[self._position :])
         self._position = len(rows)
@@ -239,6 +274,8 @@ class BaseCursor(Generic[R]):
         """
         from pyrqlite._arrow import arrow_stream
 
+        if self._batches is not None:
+            self._buffer(self._batches, math.inf)
         rows = self._result()[self._position :]
         columns = [(column[0], column[1]) for column in self.description or ()]
         return arrow_stream(columns, rows).__arrow_c_stream__(requested_schema)
@@ -249,6 +286,8 @@ class BaseCursor(Generic[R]):
         Raises IndexError if the result has no such row.
         """
         rows = self._result()
+        if self._batches is not None:
+            raise NotSupportedError("a stream cannot scroll: read the rows with execute()")
         if mode not in ("relative", "absolute"):
             raise ProgrammingError(f"scroll mode {mode!r} is neither 'relative' nor 'absolute'")
         target = value + (self._position if mode == "relative" else 0)
@@ -268,6 +307,26 @@ class BaseCursor(Generic[R]):
         Raises ProgrammingError if the cursor is closed, or the last statement has no result.
         """
         self._result()
+
+    def _buffer(self, batches: Batches, wanted: float) -> None:
+        """Take rows from the stream until so many are ready. SQLAlchemy and Django read streams by fetching."""
+        if len(self._result()) - self._position >= wanted:
+            return
+        rows = list(self._result()[self._position :])
+        self._rows, self._position = rows, 0
+        while len(rows) < wanted:
+            self._wait_for_batch(batches)
+            if not (batch := batches.peek()):
+                return
+            rows += self._convert_batch(batch)
+            batches.advance()
+
+    def _wait_for_batch(self, batches: Batches) -> None:
+        """Read a page if the next batch needs one. Only a blocking cursor can."""
+        raise ProgrammingError("the result of this cursor is a stream: iterate over that")
+
+    def _convert_batch(self, rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+        return list(self._convert(Outcome(self._columns, rows)))
 
     def _check_open(self) -> None:
         if self._closed:

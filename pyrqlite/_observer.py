@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
+from pyrqlite._protocol.spool import Spool
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.io import Flow, Response, Send, SendAll, SendResult, Sleep
 from pyrqlite.errors import Error
@@ -66,6 +67,8 @@ def _requests(step: Send | Sleep | SendAll, outcome: Any, seconds: float) -> Ite
         sent = SentRequest(str(send.node), request.target, now - taken, taken, size)
         if isinstance(result, Response):
             sent.status, sent.received_bytes = result.status, len(result.body)
+            if isinstance(request.download, Spool) and result.status == 200:
+                sent.received_bytes = request.download.size
         else:
             sent.error = "no answer yet" if result is None else str(result) or type(result).__name__
         yield sent

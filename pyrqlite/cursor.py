@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.stream import BATCH_ROWS, Batches
 from pyrqlite._engine.transaction.rowids import find_rowid
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
+from pyrqlite._stream_base import BaseStream
 from pyrqlite.row import R
 
 if TYPE_CHECKING:
@@ -17,7 +19,7 @@ if TYPE_CHECKING:
 
     from pyrqlite.connection import Connection
 
-__all__ = ["Cursor"]
+__all__ = ["Cursor", "Stream"]
 
 
 class Cursor(BaseCursor[R]):
@@ -32,6 +34,10 @@ class Cursor(BaseCursor[R]):
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
         self._connection.run(find_rowid(self._connection.session, rowid))
+
+    def _wait_for_batch(self, batches: Batches) -> None:
+        while batches.needs_page:
+            self._connection.run(batches.fetch())
 
     def execute(
         self,
@@ -53,6 +59,24 @@ class Cursor(BaseCursor[R]):
         has to run again.
         """
         return self._connection.run(self._execute(operation, parameters, options))
+
+    def stream(
+        self,
+        operation: str | Template,
+        parameters: Parameters | None = None,
+        *,
+        size: int = BATCH_ROWS,
+        **options: Unpack[StatementOptions],
+    ) -> Stream[R]:
+        """Return an iterator over the rows of a query, which keeps few of them in memory.
+
+        The query runs when the first row is asked for. `size` is the most rows of a batch. If a key allows it, the
+        rows are read in pages, and a later page can show what other clients have committed meanwhile. Other cursors
+        of the connection can run statements while the stream is open.
+
+        The other arguments are those of `execute`. The iterator raises the errors of `execute`, at any row.
+        """
+        return Stream(self, operation, parameters, size, options)
 
     def executemany(
         self,
@@ -76,3 +100,45 @@ class Cursor(BaseCursor[R]):
         Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
         """
         return self._connection.run(self._executescript(sql_script))
+
+
+class Stream(BaseStream[R]):
+    """The rows of `Cursor.stream`: an iterator, and an Arrow stream. A `with` block closes it."""
+
+    _cursor: Cursor[R]
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> R:
+        if not self._rows:
+            self._cursor.connection.run(self._fetch())
+            if not self._fill():
+                raise StopIteration
+        return self._rows.popleft()
+
+    def arrow_batches(self) -> Iterator[Any]:
+        """Yield the remaining rows as `pyarrow.RecordBatch` objects, all with the same schema.
+
+        Raises DataError if a column has values of several types, and NotSupportedError without pyarrow.
+        """
+        yield from self._arrow_batches(self._cursor.connection.run(self._arrow_schema()))
+
+    def _arrow_batches(self, schema: Any) -> Iterator[Any]:
+        while (batch := self._cursor.connection.run(self._arrow_batch(schema))) is not None:
+            yield batch
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
+        """Return `arrow_batches` as an Arrow stream. To ask for it takes no rows: DuckDB asks twice."""
+        from pyrqlite._arrow import batch_reader
+
+        schema = self._cursor.connection.run(self._arrow_schema())
+        return batch_reader(schema, self._arrow_batches(schema)).__arrow_c_stream__(
+            requested_schema
+        )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

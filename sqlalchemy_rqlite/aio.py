@@ -1,7 +1,7 @@
 """The asyncio dialect: `create_async_engine("rqlite+aiopyrqlite://host:4001/")`.
 
 SQLAlchemy runs its blocking code in greenlets. The adapted classes let such code call the driver's coroutines: the
-greenlet waits, and the event loop goes on. Results arrive complete, so the adapted cursor copies no rows.
+greenlet waits, and the event loop goes on.
 """
 
 from __future__ import annotations
@@ -46,6 +46,11 @@ class AdaptedCursor(aio.AsyncCursor):
     def executemany(self, operation: str, seq_of_parameters: Any) -> AdaptedCursor:  # type: ignore[override]
         """Run one statement for each set of parameters, and return this cursor."""
         return await_only(super().executemany(operation, seq_of_parameters))
+
+    def _wait_for_batch(self, batches: Any) -> None:
+        await_only(asyncio.sleep(0))  # a batch from a file waits for nothing
+        while batches.needs_page:
+            await_only(self._connection.run(batches.fetch()))
 
     async def _async_soft_close(self) -> None:
         """Keep the rows for SQLAlchemy: they are in memory, so there is nothing to close."""
@@ -140,8 +145,6 @@ class RqliteDialect_aiopyrqlite(RqliteDialect):
     supports_statement_cache = True
     is_async = True
     has_terminate = True
-    # Without this SQLAlchemy refuses stream(). The result still arrives complete; stream() reads it from memory.
-    supports_server_side_cursors = True
 
     @classmethod
     def import_dbapi(cls) -> Any:

@@ -144,7 +144,10 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         }
         return self._dbapi_connection.cursor(**options)
 
-    create_server_side_cursor = create_default_cursor
+    def create_server_side_cursor(self) -> DBAPICursor:
+        """Return a cursor whose result is a stream, for `yield_per` and `stream_results`."""
+        cursor: DBAPICursor = self.create_default_cursor().with_streams()
+        return cursor
 
     def pre_exec(self) -> None:
         """Raise NotSupportedError for a step of Alembic's batch mode that would lose rows."""
@@ -185,6 +188,7 @@ class RqliteDialect(Reflection):
     statement_compiler = RqliteCompiler
     execution_ctx_cls = RqliteExecutionContext
     returns_native_bytes = True
+    supports_server_side_cursors = True
 
     # SQLite gives ascending keys to the rows of one INSERT, in their order. So SQLAlchemy can match the rows of the
     # RETURNING with its objects, and inserts many of them with one request.

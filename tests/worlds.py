@@ -61,7 +61,9 @@ def wait_for(awaited: Coroutine[Any, Any, T]) -> T:
 class Facade:
     """An object of asyncio that blocks: what it would have awaited is run in the loop's thread."""
 
-    def __init__(self, inner: aio.AsyncConnection | aio.AsyncCursor | AsyncAdmin) -> None:
+    def __init__(
+        self, inner: aio.AsyncConnection | aio.AsyncCursor | aio.AsyncStream | AsyncAdmin
+    ) -> None:
         self.__dict__["inner"] = inner
 
     def __getattr__(self, name: str) -> Any:
@@ -103,6 +105,8 @@ def _blocking(value: Any) -> Any:
     """The value in its blocking form, where it has another."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
         return _facades.setdefault(value, Facade(value))
+    if isinstance(value, aio.AsyncStream):
+        return Facade(value)
     if inspect.ismethod(value) or inspect.isfunction(value):
         return functools.partial(_called, value)
     return value
@@ -113,7 +117,7 @@ def _called(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     if inspect.iscoroutine(result):
         result = wait_for(result)
     elif isinstance(result, AbstractAsyncContextManager) and not isinstance(
-        result, aio.AsyncCursor
+        result, (aio.AsyncCursor, aio.AsyncStream)
     ):
         return _block(result)
     return _blocking(result)

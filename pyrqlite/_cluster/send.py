@@ -19,6 +19,7 @@ from pyrqlite._cluster.retry_decision import (
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._cluster.watchdog import Watchdog
 from pyrqlite._protocol.errors import http_error, request_error
+from pyrqlite._protocol.spool import Spool
 from pyrqlite._transport.io import (
     DeadlineExceeded,
     Flow,
@@ -75,7 +76,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         is_retry = failover is not None and failover.stalled_at is not None
         watchdog = Watchdog(cluster, node, kind, is_forwarded, is_retry)
         try:
-            response: Response = yield Send(node, sent, watchdog.is_worth_waiting)
+            response = _with_body((yield Send(node, sent, watchdog.is_worth_waiting)), request)
         except TransportError as error:
             failed = classify_error(error)
         else:
@@ -100,6 +101,13 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         if isinstance(failed.origin, NodeUnresponsive):
             failover.note_stall(node, watchdog)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
+
+
+def _with_body(response: Response, request: Request) -> Response:
+    """Return the response; if a spool has taken its body, with the outline of that."""
+    if isinstance(request.download, Spool) and response.status == 200:
+        return response._replace(body=request.download.outline())
+    return response
 
 
 def _forwarded(request: Request) -> Request:

@@ -67,7 +67,9 @@ def _keep_from_rewriter(statement: Item) -> Item:
     text = _text(statement)
     if text.startswith(PREAMBLE) or text[:6].upper() == "PRAGMA":
         return statement
-    return f";{text}" if isinstance(statement, str) else [f";{text}", *statement[1:]]
+    if isinstance(statement, str):
+        return f";{text}"
+    return type(statement)([f";{text}", *statement[1:]])  # it may be a SpooledItem
 
 
 def _text(statement: Item) -> str:

@@ -47,7 +47,7 @@ def execute(
     in_transaction = session.transaction is not None or session.mode.is_always_open
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
-        return _execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
+        return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
     transaction = Transaction.for_statement(session) if in_transaction else None
     if transaction is not None:
         return execute_in(
@@ -65,11 +65,11 @@ def execute_many(
     if statement.kind is not StatementKind.WRITE:
         raise ProgrammingError("executemany() can only execute DML statements.")
     statement, rows = drop_returning(statement, adapt_rows(statement, parameters))
-    outcome = yield from _execute_with_state(session, statement, rows, options)
+    outcome = yield from execute_with_state(session, statement, rows, options)
     return Outcome(rowcount=outcome.rowcount)
 
 
-def _execute_with_state(
+def execute_with_state(
     session: Session, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks."""

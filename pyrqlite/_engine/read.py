@@ -19,6 +19,7 @@ from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, item
+from pyrqlite._protocol.spool import SpooledItem
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
@@ -135,9 +136,10 @@ def _read_at_node(
     ):
         is_fresh = (yield from current_schema(session)) is not None
     packed = _packed(database, query, cache.schema if is_fresh else None)
+    spools = options.batch_rows > 0
     while True:
         try:
-            return (yield from read_rows(session, query, send, snapshot, packed))
+            return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
         except OldSchema:
             if options.read_kind.led:
                 cache.expire()
@@ -174,14 +176,18 @@ def read_rows(
     send: ItemSender,
     snapshot: Snapshot | None = None,
     read: PackedRead | None = None,
+    *,
+    spools: bool = False,
 ) -> Flow[Outcome]:
-    """Return the rows of a query that is sent by `send`, exact."""
+    """Return the rows of a query that is sent by `send`, exact. If it `spools`, many rows stay in a file."""
     database = session.database
     text = query.statement.text
     read = read or _packed(database, query, None, asks=True)
     capabilities = database.capabilities
     for _ in range(5):
         items = read.items(query.values)
+        if spools and read.is_by_column:
+            items[-1] = SpooledItem(items[-1])
         is_first = capabilities.sqlite_version is None
         if is_first:
             items.append(CAPABILITIES_QUERY)

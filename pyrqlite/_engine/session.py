@@ -27,11 +27,15 @@ from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
-from pyrqlite._transport.io import Flow, Request, RequestKind
+from pyrqlite._protocol.spool import Spool, SpooledItem
+from pyrqlite._transport.io import Flow, Request, RequestKind, Response
 from pyrqlite.errors import InterfaceError, InternalError, OperationalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
 if TYPE_CHECKING:
+    from weakref import ref
+
+    from pyrqlite._engine.stream import Batches
     from pyrqlite._engine.transaction.transaction import Transaction
 
 DEFAULT: Any = object()
@@ -51,6 +55,8 @@ class CallOptions:
     queue: bool = False
     wait: bool = False
     freeze: bool = True
+    # If not 0, the result is a stream, with at most so many rows in a batch.
+    batch_rows: int = 0
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the file of a local node may answer.
@@ -66,7 +72,7 @@ class CallOptions:
         object.__setattr__(self, "read_kind", kind)
         object.__setattr__(self, "read_endpoint", self._read_endpoint())
         allows_local = (self.level or "none").lower() == "none" and self.freshness is None
-        object.__setattr__(self, "allows_local", allows_local)
+        object.__setattr__(self, "allows_local", allows_local and not self.batch_rows)
 
     def _read_endpoint(self) -> Endpoint:
         level = None if self.level is None else self.level.lower()
@@ -140,6 +146,8 @@ class Session:
     contended_names: frozenset[str] = frozenset()
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: list[PendingWrite] = field(default_factory=list)
+    # The streams that read in pages.
+    streams: set[ref[Batches]] = field(default_factory=set)
 
     @property
     def is_pipelined(self) -> bool:
@@ -215,6 +223,7 @@ def _send(
         raise capabilities.too_old()
     if endpoint.level == "linearizable" and not capabilities.has_linearizable_reads:
         endpoint = endpoint._replace(level="strong")
+    spool = Spool() if SpooledItem in map(type, items) else None
     request = Request(
         "POST",
         endpoint.path,
@@ -223,6 +232,7 @@ def _send(
         timeout,
         parameters_of(endpoint),
         wants_redirect=kind.led,
+        download=spool,
     )
     if session.cluster.log_values:
         logger.debug("%s %s: %s", request.method, request.target, (request.body or b"").decode())
@@ -234,6 +244,19 @@ def _send(
     if kind.repeatable and (was_weak or not capabilities.is_supported):
         # Only this answer has shown that the node is old.
         return (yield from _send(session, endpoint, items, timeout, kind))
+    answer = _parse(answered, kind)
+    results = answer.results
+    if len(results) != len(items) and first_error(results) is None and not endpoint.is_queued:
+        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
+    if spool is not None:
+        spool.restore(items, results)
+    if session.cluster.nodes.proxy is not None:
+        return answer, None
+    return answer, (answered.node, answered.headers.get("x-rqlite-served-by", ""))
+
+
+def _parse(answered: Response, kind: RequestKind) -> Answer:
+    """Return the answer in a response. Raises the error of the request as a whole."""
     try:
         answer = parse_answer(answered.body)
     except InternalError as error:
@@ -246,12 +269,7 @@ def _send(
         if kind.repeatable or is_sqlite_error(answer.error):
             raise request_error_at(answered.node, answer.error)
         raise unknown_outcome(answered.node, f"200 {answer.error}")
-    results = answer.results
-    if len(results) != len(items) and first_error(results) is None and not endpoint.is_queued:
-        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
-    if session.cluster.nodes.proxy is not None:
-        return answer, None
-    return answer, (answered.node, answered.headers.get("x-rqlite-served-by", ""))
+    return answer
 
 
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:

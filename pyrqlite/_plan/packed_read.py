@@ -21,13 +21,16 @@ from __future__ import annotations
 
 import math
 import re
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, islice
 from typing import Any
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.columns import EXACT, HEX, SCHEMA_VERSION, ResultColumns, with_long_reals
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
+from pyrqlite._protocol.spool import LongText
 from pyrqlite._sql import tree
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Query, Statement
@@ -81,6 +84,7 @@ class PackedRead:
         packings = (packing,) * (width or 0) if columns is None else columns.packings
         if long_reals:
             packings = tuple(map(with_long_reals, packings))
+        self.is_by_column = by_key is None and bool(packings)
         self._rows: str | None = None
         if by_key is not None:
             self._rows = by_key.query(query.statement.text)
@@ -95,7 +99,9 @@ class PackedRead:
             items.append(item(self._rows, values))
         return items
 
-    def answer(self, results: Sequence[Result]) -> tuple[list[tuple[str, str]], Rows]:
+    def answer(
+        self, results: Sequence[Result]
+    ) -> tuple[list[tuple[str, str]], Sequence[tuple[Any, ...]]]:
         """Return names and declared types, and the rows, from the results of `items`.
 
         Raises the query's error, WrongForm and OldSchema.
@@ -114,10 +120,10 @@ class PackedRead:
             raise self._error(packed.error)
         version = None if self.columns is None else self.columns.schema_version
         if self.is_by_key:
-            [found], *rows = packed.values
+            [found], *arrays = packed.values
             if found != version:
                 raise OldSchema
-            text = ",".join(chain.from_iterable(rows))
+            text = ",".join(chain.from_iterable(arrays))
             if "\ufffd" in text:
                 raise WrongForm(len(described), HEX)
             return described, unpack_rows([text])
@@ -126,7 +132,13 @@ class PackedRead:
             *texts, found = texts
             if found != version:
                 raise OldSchema
-        return described, unpack_columns(texts, described)
+        rows = unpack_spooled(texts, described)
+        if type(rows) is SpooledRows:
+            if self.packing == HEX:
+                deque(rows, 0)  # invalid UTF-8 fails the statement, as it does for few rows
+            elif rows.may_have_replacement:
+                raise WrongForm(len(described), HEX)
+        return described, rows
 
     def _error(self, text: str) -> Exception:
         if self.columns is not None and "JSON cannot hold BLOB" in text:
@@ -235,11 +247,86 @@ def unpack_columns(texts: Sequence[str], columns: Sequence[tuple[str, str]]) -> 
         raise WrongForm(len(columns), HEX)
     values: list[list[Any]] = loads(packed)
     for index, text in enumerate(texts):
-        # JSON escapes quotes inside strings, so these can only begin a list, which marks a value.
-        if ',["' in text or text.startswith('[["'):
+        if _has_marks(text):
             name = columns[index][0]
             values[index] = [_decode_marked(value, name) for value in values[index]]
     return list(zip(*values, strict=True))
+
+
+def _has_marks(array: str) -> bool:
+    # JSON escapes quotes inside strings, so these can only begin a list, which marks a value.
+    return ',["' in array or array.startswith('[["')
+
+
+def unpack_spooled(
+    texts: Sequence[Any], columns: Sequence[tuple[str, str]]
+) -> Sequence[tuple[Any, ...]]:
+    """Do the same as `unpack_columns`. If a text is a LongText, the rows stay in its file."""
+    if LongText in map(type, texts):
+        return SpooledRows(texts, [name for name, _ in columns])
+    return unpack_columns(texts, columns)
+
+
+class SpooledRows(Sequence[tuple[Any, ...]]):
+    """Rows that each use decodes from a file, a piece of each column at a time."""
+
+    def __init__(self, texts: Sequence[str | LongText], names: Sequence[str]) -> None:
+        self._columns = [*zip(texts, names, strict=True)]
+        self.may_have_replacement = any(
+            text.may_have_replacement for text in texts if isinstance(text, LongText)
+        )
+
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+        return zip(*(chain.from_iterable(_values(*each)) for each in self._columns), strict=True)
+
+    def __len__(self) -> int:
+        return self._count
+
+    @cached_property
+    def _count(self) -> int:
+        return sum(map(len, _values(*min(self._columns, key=lambda each: len(each[0])))))
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, slice):
+            return [*islice(self, *index.indices(len(self)))]
+        return next(islice(self, range(len(self))[index], None))
+
+
+def _values(text: str | LongText, column: str) -> Iterator[list[Any]]:
+    """Yield the values of a packed column, some at a time."""
+    for array in [text] if isinstance(text, str) else _split_array(text.pieces()):
+        values = loads(array)
+        yield [_decode_marked(value, column) for value in values] if _has_marks(array) else values
+
+
+def _split_array(pieces: Iterable[str]) -> Iterator[str]:
+    """Yield short JSON arrays with the values of a long one."""
+    text, searched = "", 0
+    for piece in pieces:
+        text += piece
+        if len(text) < 2 * searched:  # else a value of many pieces takes quadratic time
+            continue
+        if (comma := _last_separator(text)) >= 0:
+            yield f"{text[:comma]}]"
+            text = f"[{text[comma + 1 :]}"
+        searched = len(text)
+    yield text
+
+
+def _last_separator(text: str) -> int:
+    """Return the place of the last comma between two values, in the start of a packed column; or -1."""
+    if "\\" in text:
+        text = text.replace("\\\\", "..").replace('\\"', "..")
+    end = len(text)
+    while (comma := text.rfind(",", 0, end)) >= 0:
+        if text.count('"', 0, comma) % 2:  # inside a string
+            end = text.rfind('"', 0, comma)
+            continue
+        # The only comma of a list follows the string with which it begins.
+        end = text.rfind('"', 0, comma - 1) if text[comma - 1] == '"' else 0
+        if end < 2 or text[end - 1] != "[":
+            break
+    return comma
 
 
 def unpack_rows(texts: Iterable[str]) -> Rows:

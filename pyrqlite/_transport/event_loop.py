@@ -61,7 +61,7 @@ class AsyncioTransport:
 
     async def send(self, node: Node, request: Request) -> Response:
         """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
-        if request.upload is not None or request.download is not None:
+        if request.is_transfer:
             return await self._send_in_thread(node, request)
         if request.has_own_socket:
             return await self._send(node, request)
@@ -78,6 +78,7 @@ class AsyncioTransport:
     async def _send(self, node: Node, request: Request) -> Response:
         kept = None if request.has_own_socket else self._take_idle(node)
         connection = kept or await self._connect(node, request)
+        connection.parser.download = request.download
         body = request.body or b""
         head = (
             f"{request.method} {request.target} HTTP/1.1\r\nHost: {node.netloc}\r\n"
@@ -307,7 +308,7 @@ class _LoopConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._is_reset = False
         self._waiter: asyncio.Future[ParsedResponse] | None = None
-        self._parser = ResponseParser()
+        self.parser = ResponseParser()
         # When data last moved either way, and for how long the next may take.
         self._active_at = 0.0
         self._idle_limit: float | None = None
@@ -416,7 +417,7 @@ class _LoopConnection(asyncio.Protocol):
             return
         self._active_at = self._loop.time()
         try:
-            answer = self._parser.feed(data)
+            answer = self.parser.feed(data)
         except InvalidResponse as error:
             self._waiter.set_exception(error)
         else:
@@ -427,12 +428,12 @@ class _LoopConnection(asyncio.Protocol):
         if self._waiter is None or self._waiter.done():
             return
         try:
-            self._waiter.set_result(self._parser.end())
+            self._waiter.set_result(self.parser.end())
         except InvalidResponse as error:
             self._waiter.set_exception(error)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if isinstance(exc, ConnectionResetError) and self._parser.is_refusal:
+        if isinstance(exc, ConnectionResetError) and self.parser.is_refusal:
             self.eof_received()
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_exception(exc or ConnectionResetError("the connection was closed"))

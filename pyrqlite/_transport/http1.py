@@ -9,7 +9,7 @@ from typing import NoReturn
 
 import httptools
 
-from pyrqlite._transport.io import Headers
+from pyrqlite._transport.io import Download, Headers
 
 # So many bytes may come in a row that are not part of the body.
 _MAX_OVERHEAD = 1 << 16
@@ -48,6 +48,8 @@ class ResponseParser:
         self._parser = httptools.HttpResponseParser(self)
         self._response: ParsedResponse | None = None
         self._rejection: InvalidResponse | None = None
+        # It takes the body of the next response, if that has the status 200.
+        self.download: Download | None = None
         self._overhead = 0
         self._is_between_responses = True
         self._reset()
@@ -59,7 +61,7 @@ class ResponseParser:
 
     def feed(self, data: bytes) -> ParsedResponse | None:
         """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
-        if self._is_between_responses:
+        if self._is_between_responses and self.download is None:
             end = data.find(b"\r\n\r\n") + 4
             if end >= 4 and (head := self._parse_head(data[:end])):
                 status, headers, length = head
@@ -121,6 +123,7 @@ class ResponseParser:
     def _collect(self, *, reusable: bool) -> ParsedResponse:
         body = b"".join(self._body)
         response = ParsedResponse(self._status, _RawHeaders(self._headers), body, reusable)
+        self.download = None
         self._overhead = 0
         self._reset()
         return response
@@ -145,9 +148,14 @@ class ResponseParser:
         coding = self._headers.get(b"transfer-encoding")
         if coding is not None and coding.strip().lower() != b"chunked":
             self._reject(f"this transfer coding was not requested: {coding!r}")
+        if self.download is not None and self._status == 200:
+            self.download.begin(None)
 
     def on_body(self, body: bytes) -> None:
-        self._body.append(body)
+        if self.download is not None and self._status == 200:
+            self.download.write(body)
+        else:
+            self._body.append(body)
         self._overhead = 0
 
     def on_message_complete(self) -> None:

@@ -104,6 +104,11 @@ class Request(NamedTuple):
     watch: Watch | None = None
 
     @property
+    def is_transfer(self) -> bool:
+        """Whether it is a backup or a load, which gets a connection of its own."""
+        return self.upload is not None or (self.download is not None and not self.body)
+
+    @property
     def target(self) -> str:
         """The path and the query, for the first line of the request."""
         query = [

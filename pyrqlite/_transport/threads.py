@@ -61,7 +61,7 @@ class _Connection:
         keep_alive(self.sock)
         self.idle_since = 0.0
         self.close = connection.close
-        self._parser = ResponseParser()
+        self.parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
         self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
         self._header_lines = options.header_lines
@@ -83,7 +83,7 @@ class _Connection:
         pause = timeout if watch is None else min(_transport.PROBE_INTERVAL, timeout or math.inf)
         self._set_timeout(pause)
         self._write(request)
-        return read_response(partial(self._read, request), self._parser)
+        return read_response(partial(self._read, request), self.parser)
 
     def _read(self, request: Request) -> bytes:
         while True:
@@ -143,12 +143,13 @@ class Urllib3Transport:
         with_lock(self, lambda transport: _inherited.extend(transport._take_all()))
 
     def send(self, node: Node, request: Request) -> Response:
-        if request.upload is not None or request.download is not None:
+        if request.is_transfer:
             from pyrqlite._transport.transfer import Transfer
 
             return Transfer(self._options).send(node, request)
         kept = None if request.has_own_socket else self._take_idle(node)
         connection = kept or self._connect(node, request)
+        connection.parser.download = request.download
         try:
             answer = connection.send(request)
         except (OSError, HTTPError, InvalidResponse, NodeUnresponsive) as error:

@@ -9,6 +9,6 @@ row factories are those of `pyrqlite`.
 """
 
 from pyrqlite.aio.connection import AsyncConnection, connect, run_transaction
-from pyrqlite.aio.cursor import AsyncCursor
+from pyrqlite.aio.cursor import AsyncCursor, AsyncStream
 
-__all__ = ["AsyncConnection", "AsyncCursor", "connect", "run_transaction"]
+__all__ = ["AsyncConnection", "AsyncCursor", "AsyncStream", "connect", "run_transaction"]

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from itertools import cycle
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
+from pyrqlite._engine.stream import BATCH_ROWS
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
+from pyrqlite._stream_base import BaseStream
 from pyrqlite.row import R
 
 if TYPE_CHECKING:
@@ -17,7 +19,7 @@ if TYPE_CHECKING:
 
     from pyrqlite.aio.connection import AsyncConnection
 
-__all__ = ["AsyncCursor"]
+__all__ = ["AsyncCursor", "AsyncStream"]
 
 # A read from a local file waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
 _lets_others_run = cycle([False] * 63 + [True])
@@ -56,6 +58,24 @@ class AsyncCursor(BaseCursor[R]):
             await asyncio.sleep(0)
         return await self._connection.run(self._execute(operation, parameters, options))
 
+    def stream(
+        self,
+        operation: str | Template,
+        parameters: Parameters | None = None,
+        *,
+        size: int = BATCH_ROWS,
+        **options: Unpack[StatementOptions],
+    ) -> AsyncStream[R]:
+        """Return an iterator over the rows of a query, which keeps few of them in memory.
+
+        The query runs when the first row is asked for. `size` is the most rows of a batch. If a key allows it, the
+        rows are read in pages, and a later page can show what other clients have committed meanwhile. Other cursors
+        of the connection can run statements while the stream is open.
+
+        The other arguments are those of `execute`. The iterator raises the errors of `execute`, at any row.
+        """
+        return AsyncStream(self, operation, parameters, size, options)
+
     async def executemany(
         self,
         operation: str,
@@ -83,9 +103,49 @@ class AsyncCursor(BaseCursor[R]):
         return self
 
     async def __anext__(self) -> R:
+        if self._batches is not None:
+            self._buffer(self._batches, 1)
         if self._position >= len(self._result()):
             raise StopAsyncIteration
         return self.fetchone()  # type: ignore[return-value]  # it is not the end
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncStream(BaseStream[R]):
+    """The rows of `AsyncCursor.stream`, for `async for`. An `async with` block closes it."""
+
+    _cursor: AsyncCursor[R]
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> R:
+        if not self._rows:
+            await asyncio.sleep(0)  # a batch from a file waits for nothing
+            await self._cursor.connection.run(self._fetch())
+            if not self._fill():
+                raise StopAsyncIteration
+        return self._rows.popleft()
+
+    async def arrow_batches(self) -> AsyncIterator[Any]:
+        """Yield the remaining rows as `pyarrow.RecordBatch` objects, all with the same schema.
+
+        Raises DataError if a column has values of several types, and NotSupportedError without pyarrow.
+        """
+        run = self._cursor.connection.run
+        schema = await run(self._arrow_schema())
+        while (batch := await run(self._arrow_batch(schema))) is not None:
+            yield batch
+            await asyncio.sleep(0)
+
+    async def aclose(self) -> None:
+        """Do the same as `close`, for `contextlib.aclosing`."""
+        self.close()
 
     async def __aenter__(self) -> Self:
         return self

@@ -91,7 +91,7 @@ _NO_TEMPORARY = "temporary tables belong to one of the server's connections, on 
 CLOSED = {
     "schemas": "a second schema is an attached file, and rqlite has one database",
     "regexp_match": "the server has no regexp() unless an extension brings it",
-    "server_side_cursors": "an answer of the server is whole",
+    "server_side_cursors": "the tests recognize only the cursors of SQLAlchemy's own dialects",
     "temporary_tables": _NO_TEMPORARY,
     "temporary_views": _NO_TEMPORARY,
     "temp_table_reflection": _NO_TEMPORARY,

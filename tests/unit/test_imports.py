@@ -134,7 +134,7 @@ ROOMS = {
     "_protocol": set(),
     "_plan": {"_sql", "_protocol"},
     "_transport": set(),
-    "_cluster": {"_transport", "_protocol.errors"},
+    "_cluster": {"_transport", "_protocol.errors", "_protocol.spool"},
     "_engine": {"_sql", "_protocol", "_plan", "_transport", "_cluster"},
 }
 

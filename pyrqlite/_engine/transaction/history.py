@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 _MOST_READ_ONLY_STEPS = 20_000
 # With more regions a commit would take longer than an occasional false conflict.
 _MOST_REGIONS = 5_000
-# A larger result is replaced by its digest at once.
+# A larger result is replaced by its digest at once, unless it is in a file.
 _MOST_KEPT_ROWS = 20_000
 
 
@@ -312,7 +312,7 @@ class History:
         if self._latest is not None:
             self._latest.seal()
         self._latest = observation
-        if len(observation.rows) > _MOST_KEPT_ROWS:
+        if len(observation.rows) > _MOST_KEPT_ROWS and isinstance(observation.rows, list):
             observation.seal()
         if observation.follows_writes:
             self._followed_writes = len(self.writes)

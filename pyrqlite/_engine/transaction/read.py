@@ -25,11 +25,12 @@ from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import read_locally
 from pyrqlite._engine.transaction.workspace.fetch import IN_PASSING, fetch_item, fetched_rows
 from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
-from pyrqlite._plan.packed_read import unpack_columns
+from pyrqlite._plan.packed_read import SpooledRows, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
 from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.spool import SpooledItem
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Query
@@ -109,7 +110,11 @@ class _Read:
                 items = [versions.CLOCK, *self._key_items, *self._object_items]
                 snapshot = Snapshot(items if self._is_observed else ())
                 outcome = yield from read_rows(
-                    session, self._query, partial(_after_writes, transaction), snapshot
+                    session,
+                    self._query,
+                    partial(_after_writes, transaction),
+                    snapshot,
+                    spools=options.batch_rows > 0,
                 )
         except DatabaseError as error:
             if self._is_observed and any(result.error for _, result in snapshot.answered):
@@ -138,7 +143,7 @@ class _Read:
 
     def _sow(self, outcome: Outcome, snapshot: Snapshot, time: int) -> None:
         """Keep the rows for a later write."""
-        if (seed := self._seed) is None:
+        if (seed := self._seed) is None or type(outcome.rows) is SpooledRows:
             return
         rows: Sequence[Sequence[Any]] = outcome.rows
         if self._cover is not None:
@@ -233,6 +238,7 @@ class _Read:
         plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
         is_by_key = not self._key_items and self._access.read_set != self._access.wide
         is_whole = prepared.original.locks or is_by_key or prepared.completed.shows_implicit_rowid
+        repetition = item(plan.repetition(width, long_reals), prepared.values)
         observation = Observation(
             prepared.original.text,
             self._find_access,
@@ -240,7 +246,7 @@ class _Read:
             keys=keys,
             time=time,
             rows=outcome.rows,
-            items=[*self._key_items, item(plan.repetition(width, long_reals), prepared.values)],
+            items=[*self._key_items, SpooledItem(repetition) if options.batch_rows else repetition],
             read=partial(_repeated_rows, width),
             follows_writes=is_changed,
             is_ordered=plan.is_ordered,
@@ -287,7 +293,7 @@ def _read_stored(
 
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:
-    return unpack_columns(results[-1].check().values[0], [("", "")] * width)
+    return unpack_spooled(results[-1].check().values[0], [("", "")] * width)
 
 
 def _user_objects(result: Result) -> Mapping[str, Sequence[str]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import marshal
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from hashlib import sha256
 from itertools import repeat
@@ -14,6 +14,7 @@ from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.provisional import Cells
 from pyrqlite._plan.access import Access, FindAccess
 from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
+from pyrqlite._plan.packed_read import SpooledRows
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.resolutions import raised_resolutions, trigger_definitions
 from pyrqlite._protocol.errors import statement_error, trigger_error
@@ -40,20 +41,31 @@ class Digest(NamedTuple):
     is_ordered: bool
     # The rows list the schema. Those about the driver's tables do not count: it creates them at any time.
     lists_schema: bool
+    # The rows were in a file, and may not fit into memory. So they are hashed one by one, which is slower.
+    is_spooled: bool
 
     @classmethod
     def of(cls, rows: ObservedRows, is_ordered: bool = False, lists_schema: bool = False) -> Digest:
         """Return the digest of these rows."""
-        encoded = list(map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT)))
-        if lists_schema:
-            encoded = [row for row in encoded if INTERNAL_PREFIX.encode() not in row]
-        if not is_ordered:
-            encoded.sort()
-        return cls(sha256(b"".join(encoded)).digest(), is_ordered, lists_schema)
+        empty = cls(b"", is_ordered, lists_schema, type(rows) is SpooledRows)
+        return cls(empty._hash(rows), *empty[1:])
+
+    def _hash(self, rows: ObservedRows) -> bytes:
+        encoded: Iterable[bytes] = map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT))
+        if self.lists_schema:
+            encoded = (row for row in encoded if INTERNAL_PREFIX.encode() not in row)
+        if not self.is_spooled:
+            return sha256(b"".join(encoded if self.is_ordered else sorted(encoded))).digest()
+        if not self.is_ordered:  # a sum is the same in any order
+            return b"%x" % sum(int.from_bytes(sha256(row).digest()) for row in encoded)
+        state = sha256()
+        for row in encoded:
+            state.update(row)
+        return state.digest()
 
     def matches(self, rows: ObservedRows) -> bool:
         """Return whether these rows are the same result."""
-        return self == self.of(rows, self.is_ordered, self.lists_schema)
+        return self.value == self._hash(rows)
 
 
 @dataclass(slots=True, eq=False)

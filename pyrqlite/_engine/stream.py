@@ -1,0 +1,341 @@
+"""Streams: hand out the rows of a query in batches, and keep only one batch in memory.
+
+rqlite has no cursors. If a key allows it, a stream is a series of ordinary reads, its pages (`_plan/pages.py`).
+Any other query is one read, whose answer waits in a file (`_protocol/spool.py`).
+"""
+
+from __future__ import annotations
+
+import marshal
+import weakref
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, islice
+from operator import itemgetter
+from typing import Any
+
+from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._engine.execute import execute, execute_with_state
+from pyrqlite._engine.prepare import adapt_row
+from pyrqlite._engine.read import read, send_read
+from pyrqlite._engine.schema import current_schema
+from pyrqlite._engine.session import CallOptions, Outcome, Session, send_statements
+from pyrqlite._engine.settings import apply_settings
+from pyrqlite._engine.transaction.execute import execute_in
+from pyrqlite._engine.transaction.steps import Observation
+from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._forks import cached_property, with_lock
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.pages import ALL, Page, Pages, plan_pages
+from pyrqlite._plan.plan import plan
+from pyrqlite._protocol.messages import Rows
+from pyrqlite._protocol.spool import ScratchFile
+from pyrqlite._sql.parameters import Parameters
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._transport.io import Flow, TransportError
+from pyrqlite.errors import Error, OperationalError, ProgrammingError
+from pyrqlite.types import Value
+
+# A batch or a page has at most so many rows by default, and about so many bytes.
+BATCH_ROWS = 10_000
+_BATCH_BYTES = 700_000
+# Nothing is known yet about the size of the rows.
+_FIRST_PAGE_ROWS = 1000
+# A read that any node may answer must not wait for a leader.
+_SCHEMA_SECONDS = 0.5
+# SQLite sorts numbers before texts, and these before blobs.
+_RANKS: dict[type, int] = {int: 1, float: 1, str: 2, bytes: 3}
+
+
+def open_stream(
+    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+) -> Flow[tuple[Outcome, Batches]]:
+    """Run one statement. Return its outcome without rows, and the rows."""
+    statement = parse(sql)
+    if statement.kind is StatementKind.READ:
+        values = adapt_row(statement, parameters)
+        pager = yield from _pager(session, statement, values, options)
+        if pager is not None:
+            batches = Batches(options.batch_rows, pager=pager)
+            with suppress(_NullKey):
+                yield from batches.fetch()
+                return Outcome(pager.columns), batches
+            batches.close()
+        outcome = yield from execute_with_state(session, statement, [values], options)
+    else:
+        outcome = yield from execute(session, sql, parameters, options.replace(batch_rows=0))
+    shown = Outcome(outcome.columns, (), outcome.rowcount, outcome.lastrowid, outcome.pending_rowid)
+    return shown, Batches(options.batch_rows, outcome.rows)
+
+
+def read_ahead(session: Session, sql: str | None) -> Flow[None]:
+    """Read the rest of each stream that a statement may change; None stands for a script.
+
+    Else a loop could meet the rows that it has inserted, and in a transaction each page would need a dry run.
+    """
+    access = None
+    if sql is not None:
+        statement = parse(sql)
+        if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
+            return
+        access = plan(statement, session.database.schema_cache.schema).access.wide
+    for reference in [*session.streams]:
+        if (batches := reference()) is not None and batches.may_see(access):
+            try:
+                yield from batches.store()
+            except Error as error:  # it is the stream's, and not the statement's
+                batches.fail(error)
+
+
+class Batches:
+    """The rows of a stream that the program has not taken yet."""
+
+    _lock: Any
+
+    def __init__(
+        self, size: int, rows: Iterable[tuple[Any, ...]] = (), pager: _Pager | None = None
+    ) -> None:
+        with_lock(self)
+        self._size, self._pager = size, pager
+        # In their order: the next batch, those in the file, those of answers, and then the pager's.
+        self._next: Rows = []
+        self._stored: deque[range] = deque()
+        self._arrived = deque([_batched(rows, size)])
+        self._error: Error | None = None
+        if pager is not None:
+            streams = pager.session.streams
+            streams.add(weakref.ref(self, streams.discard))
+
+    @cached_property
+    def _file(self) -> ScratchFile:
+        return ScratchFile()
+
+    def peek(self) -> Rows:
+        """Return the next batch. It is empty at the end, and if the stream `needs_page`."""
+        with self._lock:
+            self.check()
+            if not self._next:
+                self._next = self._load(self._stored[0]) if self._stored else self._decode()
+                if self._stored:
+                    self._stored.popleft()
+            return self._next
+
+    def advance(self) -> None:
+        """Drop the batch that `peek` has returned."""
+        self._next = []
+
+    @property
+    def needs_page(self) -> bool:
+        """Whether the next batch has to be fetched."""
+        return self._has_pages and not self.peek()
+
+    @property
+    def _has_pages(self) -> bool:
+        return self._pager is not None and not self._pager.is_done
+
+    def may_see(self, write: Access | None) -> bool:
+        """Return whether later pages may show a write; None stands for any."""
+        if self._pager is None or self._pager.is_done:
+            return False
+        own = self._pager.access
+        if write is None or not (write.has_known_tables and own.has_known_tables):
+            return True
+        return not write.written.isdisjoint(own.tables)
+
+    def fetch(self) -> Flow[None]:
+        """Read the next page. After an error, it can be tried again."""
+        if (pager := self._pager) is None:
+            return
+        number = pager.number
+        outcome, size = yield from pager.read_next()
+        with self._lock:
+            if number == pager.number:  # else the write of another task has read ahead meanwhile
+                self._arrived.append(pager.accept(outcome, size))
+
+    def store(self) -> Flow[None]:
+        """Move all further rows to a file."""
+        while True:
+            with self._lock:
+                while batch := self._decode():
+                    try:
+                        self._stored.append(self._file.append(marshal.dumps(batch)))
+                    except BaseException:
+                        self._arrived.appendleft(iter([batch]))
+                        raise
+            if not self._has_pages:
+                return
+            yield from self.fetch()
+
+    def stored(self) -> Iterator[Rows]:
+        """After `store`, return all batches without taking them."""
+        return chain([self._next], map(self._load, self._stored))
+
+    def _load(self, span: range) -> Rows:
+        rows: Rows = marshal.loads(self._file.read(span))
+        return rows
+
+    def _decode(self) -> Rows:
+        try:
+            while self._arrived:
+                if batch := next(self._arrived[0], None):
+                    return batch
+                self._arrived.popleft()
+        except BaseException:  # the generator has ended, which must not look like the last row
+            self.fail(OperationalError("the stream was interrupted: run the query again"))
+            raise
+        return []
+
+    def check(self) -> None:
+        """Raise the error that has ended the stream, if there is one."""
+        if self._error is not None:
+            raise self._error
+
+    def fail(self, error: Error) -> None:
+        """Drop the rows and their files, and raise this error in their place."""
+        self._error, self._pager, self._next = error, None, []
+        self._stored, self._arrived = deque(), deque()
+        vars(self).pop("_file", None)
+
+    def close(self) -> None:
+        """End the stream. The server holds nothing for it."""
+        self.fail(
+            ProgrammingError(
+                "the cursor of this stream was closed, or has run another statement: use a cursor for each"
+            )
+        )
+
+
+def _batched(rows: Iterable[tuple[Any, ...]], size: int) -> Iterator[Rows]:
+    """Yield lists of at most `size` rows, and of fewer if the rows are large."""
+    source, step = iter(rows), 1
+    while True:
+        batch: Rows = []
+        used = 0
+        while used < _BATCH_BYTES and (part := [*islice(source, min(step, size - len(batch)))]):
+            batch += part
+            row_bytes = _row_bytes(part)
+            used += len(part) * row_bytes
+            step = min(2 * step, 500, 1 + _BATCH_BYTES // row_bytes)
+        if not batch:
+            return
+        yield batch
+
+
+def _row_bytes(rows: Sequence[tuple[Any, ...]]) -> int:
+    """Estimate the size of a row from a sample."""
+    sample = list(rows[:: 1 + len(rows) // 16])
+    return len(marshal.dumps(sample)) // len(sample)
+
+
+def _pager(
+    session: Session, statement: Statement, values: Sequence[Value], options: CallOptions
+) -> Flow[_Pager | None]:
+    """Return what reads a query in pages; None if it has to be one read."""
+    if not statement.is_stateless or options.queue:
+        return None
+    transaction = Transaction.for_statement(session, writes=False)
+    # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.
+    if transaction is not None and session.has_conflicted:
+        return None
+    if session.state.settings:
+        statement = yield from apply_settings(session, statement)
+    schema = yield from _schema(session, options)
+    if schema is None or (pages := plan_pages(statement, values, schema)) is None:
+        return None
+    access = plan(statement, schema).access.wide
+    if transaction is not None and transaction.history.has_changed(access.wide):
+        return None
+    endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=True)
+    checks = pages.checks()
+    answer = yield from send_statements(
+        session, endpoint, checks, options.timeout, options.read_kind
+    )
+    return _Pager(session, pages, access, options) if pages.is_confirmed(answer.results) else None
+
+
+def _schema(session: Session, options: CallOptions) -> Flow[Schema | None]:
+    if options.read_kind.led:
+        return (yield from current_schema(session))
+    cache = session.database.schema_cache
+    if cache.schema is None:  # an old one will do, since the node confirms it
+        with suppress(OperationalError, TransportError):
+            yield from with_deadline(current_schema(session), _SCHEMA_SECONDS)
+    return cache.schema
+
+
+class _NullKey(Exception):
+    """The first page ends among rows whose key is NULL, so no page can follow it."""
+
+
+class _Pager:
+    """Reads one page after another. While the transaction of the first is open, they are its reads."""
+
+    def __init__(
+        self, session: Session, pages: Pages, access: Access, options: CallOptions
+    ) -> None:
+        self.session, self._pages, self._options = session, pages, options
+        self.access = access
+        self._transaction = session.transaction
+        self.columns: list[tuple[str, str]] = []
+        self.number = 0  # of the next page
+        self.is_done = False
+        self._size = min(_FIRST_PAGE_ROWS, options.batch_rows)
+        self._left = pages.limit
+        # The last key so far, and the last one that the query had after the first page.
+        self._key: Sequence[Value] = ()
+        self._end: Sequence[Value] = ()
+        # The observation of the first page, if there is one, with the time that it had.
+        self._first_read: list[tuple[Observation, int]] = []
+
+    def read_next(self) -> Flow[tuple[Outcome, int]]:
+        """Return the next page, and how many rows it was asked for."""
+        session, pages, options = self.session, self._pages, self._options
+        if self._key and not self._end and self._left == ALL:
+            last = yield from read(session, pages.last_row().bind(), options)
+            self._end = pages.key_of(last.rows[0]) if last.rows else self._key
+        size = self._size
+        if 0 <= self._left < size or self._has_passed_end() or self._was_repeated():
+            size = self._left
+        outcome = yield from self._read(pages.after(self._key, size))
+        if self._key:
+            answer = yield from send_read(session, options, [pages.schema_check()])
+            if not answer.results[0].check().values[0][0]:
+                raise OperationalError(
+                    "another client has altered a table while this stream read it: run the query again"
+                )
+        return outcome, size
+
+    def accept(self, outcome: Outcome, size: int) -> Iterator[Rows]:
+        """Go on after the page that `read_next` has returned, and return its batches."""
+        rows, hidden, most = outcome.rows, self._pages.hidden, self._options.batch_rows
+        if self._left != ALL:
+            self._left -= len(rows)
+        self.is_done = len(rows) != size or self._left == 0
+        if not self.is_done:
+            self._key = self._pages.key_of(rows[-1])
+            if None in self._key:
+                raise _NullKey
+            self._size = min(most, 1 + _BATCH_BYTES // _row_bytes(rows))
+        if self.number == 0:
+            self.columns = (outcome.columns or [])[hidden:]
+            observations = self._transaction.history.observations if self._transaction else []
+            self._first_read = [(each, each.time) for each in observations[-1:]]
+        self.number += 1
+        return _batched(map(itemgetter(slice(hidden, None)), rows) if hidden else rows, most)
+
+    def _read(self, page: Page) -> Flow[Outcome]:
+        session, transaction = self.session, self._transaction
+        if transaction is not None and transaction is session.transaction:
+            return execute_in(session, transaction, page.statement, [page.values], self._options)
+        return read(session, page.bind(), self._options)
+
+    def _has_passed_end(self) -> bool:
+        """Return whether only new rows are left. If others add them faster than they are read, pages never end."""
+        key, end = ([(_RANKS.get(type(v), 0), v) for v in each] for each in (self._key, self._end))
+        return bool(end) and (key <= end if self._pages.is_descending else key >= end)
+
+    def _was_repeated(self) -> bool:
+        """Return whether the transaction had to validate the pages so far. It might do that after each page."""
+        return any(observation.time != time for observation, time in self._first_read)

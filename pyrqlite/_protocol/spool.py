@@ -1,0 +1,176 @@
+"""Answers that are too large for memory: their long texts go to a temporary file while they arrive.
+
+A packed read has one text for each column. Streaming JSON parsers keep each text in memory, so they do not help.
+"""
+
+from __future__ import annotations
+
+import os
+import weakref
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from pyrqlite._forks import cached_property, with_lock
+from pyrqlite._protocol.messages import Item, Result, loads
+from pyrqlite.errors import OperationalError
+
+# In bytes: a smaller answer stays in memory, and so does a shorter text of a larger one.
+_LARGE_ANSWER = 1 << 20
+_LONG_TEXT = 1 << 10
+# So many bytes of a text are decoded at a time.
+_PIECE = 1 << 15
+# U+FFFD, as JSON may write it.
+_REPLACEMENTS = (b"\\ufffd", "\ufffd".encode())
+
+
+class SpooledItem(list[Any]):
+    """A statement and its values, whose result may have a `LongText` in place of a text."""
+
+    def __init__(self, item: Item) -> None:
+        super().__init__([item] if isinstance(item, str) else item)
+
+
+class ScratchFile:
+    """A temporary file that is deleted with its last reference. All its errors are OperationalError."""
+
+    _lock: Any
+
+    def __init__(self) -> None:
+        import tempfile  # it is slow to import
+
+        with_lock(self)
+        self.size = 0
+        with self._in_use():
+            self._file = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
+        weakref.finalize(self, self._file.close)
+
+    def append(self, data: bytes) -> range:
+        """Write bytes at the end, and return where they are."""
+        with self._in_use():
+            start = self.size = self._file.seek(0, os.SEEK_END)
+            while self.size - start < len(data):
+                self.size += self._file.write(data[self.size - start :])
+            return range(start, self.size)
+
+    def read(self, span: range) -> bytes:
+        """Return the bytes at these places."""
+        with self._in_use():
+            self._file.seek(span.start)
+            return self._file.read(len(span))
+
+    @contextmanager
+    def _in_use(self) -> Iterator[None]:
+        try:
+            with self._lock:
+                yield
+        except OSError as error:
+            raise OperationalError(
+                f"a large result does not fit into a temporary file ({error}): set TMPDIR to a folder with room"
+            ) from error
+
+
+@dataclass(frozen=True)
+class LongText:
+    """A JSON string in a file, without its quotes."""
+
+    file: ScratchFile
+    span: range
+    may_have_replacement: bool  # the character U+FFFD
+
+    def __len__(self) -> int:
+        return len(self.span)
+
+    def pieces(self) -> Iterator[str]:
+        """Yield the text in pieces."""
+        waiting: list[bytes] = []
+        for start in range(0, len(self.span), _PIECE):
+            # A comma is never a part of an escape or of another character.
+            head, comma, tail = self.file.read(self.span[start : start + _PIECE]).rpartition(b",")
+            if comma:
+                yield loads(b"".join([b'"', *waiting, head, b',"']))
+                waiting = []
+            waiting.append(tail)
+        yield loads(b"".join([b'"', *waiting, b'"']))
+
+
+class Spool:
+    """Takes an answer as a `Download`. In its `outline`, each long text is an object that says where it is."""
+
+    def __init__(self) -> None:
+        self.begin(None)
+
+    @cached_property
+    def _file(self) -> ScratchFile:
+        return ScratchFile()
+
+    def begin(self, length: int | None) -> None:
+        """Start, or start again with the answer of another node."""
+        self.size = 0
+        self._unread: list[bytes] = []
+        self._outline = bytearray()
+        # Where the open string begins in the file.
+        self._start: int | None = None
+        self._is_in_values = False
+        self._last_bytes = b""
+        self._has_replacement = False
+        self._error: OperationalError | None = None
+
+    def write(self, piece: bytes, /) -> None:
+        """Take the next bytes."""
+        if self._error is not None:
+            return
+        self.size += len(piece)
+        self._unread.append(piece)
+        if self.size > _LARGE_ANSWER:
+            data = b"".join(self._unread)
+            complete = data.rstrip(b"\\")  # an escape may go on in the next piece
+            self._unread = [data[len(complete) :]]
+            try:
+                self._split(complete)
+            except OperationalError as error:
+                self._error = error  # a transport would take it for the node's
+
+    def _split(self, data: bytes) -> None:
+        """Add bytes to the file, and those that are not in a long text to the outline."""
+        offset = self._file.append(data).start
+        joined = self._last_bytes + data
+        self._has_replacement |= any(each in joined for each in _REPLACEMENTS)
+        self._last_bytes = joined[-5:]
+        plain = data.replace(b"\\\\", b"..").replace(b'\\"', b"..")
+        place = 0
+        while (quote := plain.find(b'"', place)) >= 0:
+            if self._start is None:
+                self._outline += data[place:quote]
+                self._start = offset + quote + 1
+            else:
+                self._outline += self._outline_of(range(self._start, offset + quote))
+                self._start = None
+            place = quote + 1
+        if self._start is None:
+            self._outline += data[place:]
+
+    def _outline_of(self, span: range) -> bytes:
+        if self._outline.endswith(b'"values":[['):
+            self._is_in_values = True
+        elif self._outline.endswith((b"{", b"]],")):  # a key follows
+            self._is_in_values = False
+        if self._is_in_values and len(span) > _LONG_TEXT:
+            return b'{"span":[%d,%d]}' % (span.start, span.stop)
+        return b'"%b"' % self._file.read(span)
+
+    def outline(self) -> bytes:
+        """Return the answer without its long texts. Raises OperationalError if the file could not take them."""
+        if self._error is not None:
+            raise self._error
+        return b"".join([self._outline, *self._unread])
+
+    def restore(self, items: Sequence[Item], results: Sequence[Result]) -> None:
+        """Put the long texts into the results of the outline: as a `LongText` for each `SpooledItem`."""
+        for item, result in zip(items, results, strict=False):
+            for row in result.values:
+                for place, value in enumerate(row):
+                    if isinstance(value, dict):
+                        text = LongText(self._file, range(*value["span"]), self._has_replacement)
+                        row[place] = text if type(item) is SpooledItem else "".join(text.pieces())
