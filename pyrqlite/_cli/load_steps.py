@@ -6,18 +6,31 @@ import argparse
 import sys
 from contextlib import ExitStack
 
+import tenacity
+
 from pyrqlite._cli.arguments import confirm, connect
 from pyrqlite._cli.progress import step
+from pyrqlite._engine.write import invalidate_transactions
 from pyrqlite._move.contents import Contents, read_contents
 from pyrqlite._move.files import has_wal, merged_copy
 from pyrqlite._move.preflight import existing_tables, find_concerns, some_of
 from pyrqlite.admin import _backups
 from pyrqlite.admin._files import FileUpload, SourceFile, open_source, temporary_file
 from pyrqlite.connection import Connection
-from pyrqlite.errors import AccessDeniedError, Error, OutcomeUnknownError, ProgrammingError
+from pyrqlite.errors import (
+    AccessDeniedError,
+    Error,
+    NoLeaderError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+    UnreachableError,
+)
 
 # The nodes answer when they have stored the file. The timeout grows with its size, at this slow rate.
 _BYTES_PER_SECOND = 500_000
+_LARGE_FILE = 100_000_000  # bytes
+_HOW_TO_BOOT = "`pyrqlite boot` gives a file of any size to one node, before the others join."
 _HOW_TO_COMPARE = "`pyrqlite compare URL FILE` shows whether the cluster has the data of the file."
 
 
@@ -33,25 +46,35 @@ def load(options: argparse.Namespace) -> int:
         except KeyboardInterrupt as interrupt:
             interrupt.add_note("Nothing was changed.")
             raise
-        _send(connection, source, is_boot=options.is_boot)
-        if contents is None:
-            print(
-                f"Ran the SQL of {source.name}. Only a SQLite file can be compared with the cluster."
-            )
-            return 0
+        timeout = connection.session.options.timeout
+        if timeout is not None:
+            timeout += source.size / _BYTES_PER_SECOND
+        is_confirmed = _send(connection, source, timeout, is_boot=options.is_boot)
+        state = "was loaded" if is_confirmed else "may have been loaded"
         try:
-            print(f"Loaded {source.name}.", flush=True)
-            return _print_comparison(connection, source, contents)
+            print(f"{source.name} {state}.", flush=True)
+            _wait_for_leader(connection, timeout)
+            if contents is None:
+                print("Only a SQLite file can be compared with the cluster.")
+                return 0
+            is_equal = _print_comparison(connection, source, contents)
         except (Error, OSError, KeyboardInterrupt) as error:
-            error.add_note(f"The file was loaded, but not compared. {_HOW_TO_COMPARE}")
+            error.add_note(f"The file {state}, but not compared. {_HOW_TO_COMPARE}")
             raise
+        print("That is the leader's data. `pyrqlite verify URL` compares the other nodes with it.")
+        if not is_confirmed:
+            print(
+                "The node did not confirm the load. If the cluster still has the data that it had before, "
+                "the load has failed, or may come later and undo what is written until then."
+            )
+        return 0 if is_equal else 1
 
 
 def compare(options: argparse.Namespace) -> int:
     """Take only the last step."""
     with connect(options.url) as connection, ExitStack() as stack:
         source = _open(options, stack)
-        return _print_comparison(connection, source, _read(source))
+        return 0 if _print_comparison(connection, source, _read(source)) else 1
 
 
 def _open(options: argparse.Namespace, stack: ExitStack) -> SourceFile:
@@ -92,6 +115,8 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
         print(f"{'missing' if concern.is_missing else 'warning'}: {concern.message}.", flush=True)
     if source.is_database and not concerns:
         print("The schema needs no change for this cluster.", flush=True)
+    if source.is_database and source.size > _LARGE_FILE and not options.is_boot:
+        print(f"So large a file can overload slow nodes or networks. {_HOW_TO_BOOT}", flush=True)
     if any(concern.is_missing for concern in concerns) and not options.allow_missing:
         raise ProgrammingError(
             "the server lacks what the file needs: nothing was sent. Start each rqlited with the extension "
@@ -108,21 +133,29 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
     return not (concerns and sys.stdin.isatty()) or confirm(options, "There are warnings.")
 
 
-def _send(connection: Connection, source: SourceFile, *, is_boot: bool) -> None:
-    session, timeout = connection.session, connection.session.options.timeout
-    if timeout is not None:
-        timeout += source.size / _BYTES_PER_SECOND
+@tenacity.retry(
+    retry=tenacity.retry_if_exception(_backups.is_refusal),
+    stop=tenacity.stop_after_attempt(3),
+    before_sleep=lambda _: print("The node was not ready, and has loaded nothing. Trying again."),
+    reraise=True,
+)
+def _send(
+    connection: Connection, source: SourceFile, timeout: float | None, *, is_boot: bool
+) -> bool:
+    """Send the file. Return False if the outcome is unknown, and a comparison has to show it."""
     with step("Sending, then waiting for the nodes") as progress:
         upload = FileUpload(source, progress)
         try:
-            connection.run(
-                _backups.boot(session, upload, None, timeout)
-                if is_boot
-                else _backups.load(session, upload, timeout)
-            )
+            if is_boot:
+                connection.run(_backups.boot(connection.session, upload, None, timeout))
+            else:
+                connection.run(_backups.send_file(connection.session, upload, timeout))
+                upload.finish()
         except (KeyboardInterrupt, OutcomeUnknownError) as error:
             if upload.left:  # a node ignores a request that is not complete
                 error.add_note("The file was not sent completely. Nothing was changed.")
+            elif source.is_database and isinstance(error, OutcomeUnknownError):
+                return False
             elif source.is_database:
                 error.add_note(
                     "The file was sent, and the nodes may still be loading it. They will have all of the old data "
@@ -131,15 +164,44 @@ def _send(connection: Connection, source: SourceFile, *, is_boot: bool) -> None:
             else:
                 error.add_note("The SQL was sent, and may still run. Look at the data.")
             raise
+    return True
 
 
-def _print_comparison(connection: Connection, source: SourceFile, wanted: Contents) -> int:
-    """Print a line for each table; return 0 if the leader has what the file has, else 1."""
+def _wait_for_leader(connection: Connection, timeout: float | None) -> None:
+    """Invalidate the open transactions. That is a write, so it waits for a file that is in the log.
+
+    A large file keeps the nodes so busy that they may hold several elections.
+    """
+    retry = tenacity.Retrying(
+        retry=tenacity.retry_if_exception_type(
+            (NoLeaderError, OutcomeUnknownError, UnreachableError)
+        ),
+        stop=tenacity.stop_never if timeout is None else tenacity.stop_after_delay(timeout),
+        wait=tenacity.wait_fixed(1),
+        reraise=True,
+    )
+    with step("Waiting for the leader"):
+        retry(lambda: connection.run(invalidate_transactions(connection.session, timeout)))
+
+
+@tenacity.retry(
+    retry=tenacity.retry_if_exception_type(OperationalError)
+    & tenacity.retry_if_not_exception_type(AccessDeniedError),
+    stop=tenacity.stop_after_attempt(3),
+    reraise=True,
+)
+def _read_cluster(connection: Connection) -> Contents:
+    """Return what the leader has. Nodes that are still busy with the load may cut a backup."""
     with temporary_file() as copy:
         with step("Reading the cluster") as progress:
             connection.admin.backup(copy, progress=progress)
         with step("Comparing"):
-            found = read_contents(copy.name)
+            return read_contents(copy.name)
+
+
+def _print_comparison(connection: Connection, source: SourceFile, wanted: Contents) -> bool:
+    """Print a line for each table; return whether the leader has what the file has."""
+    found = _read_cluster(connection)
     names = sorted(wanted.keys() | found.keys())
     width = max(map(len, names))
     print(f"{'table':{width}}  {'rows in file':>12}  {'in cluster':>12}")
@@ -149,8 +211,6 @@ def _print_comparison(connection: Connection, source: SourceFile, wanted: Conten
         print(
             f"{name:{width}}  {left:>12}  {right:>12}  {'equal' if pair[0] == pair[1] else 'DIFFERS'}"
         )
-    if found != wanted:
-        print(f"The cluster DIFFERS from {source.name}.")
-        return 1
-    print(f"The cluster has the same schema and rows as {source.name}.")
-    return 0
+    verdict = "has the same schema and rows as" if found == wanted else "DIFFERS from"
+    print(f"The cluster {verdict} {source.name}.")
+    return found == wanted

@@ -97,7 +97,15 @@ def backup(
 
 def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
     """Replace the database by a SQLite file, or run a file of SQL."""
-    source, timeout = upload.source, call_timeout(session, timeout)
+    timeout = call_timeout(session, timeout)
+    yield from send_file(session, upload, timeout)
+    yield from invalidate_transactions(session, timeout)
+    upload.finish()
+
+
+def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
+    """Have the leader load a file. The caller must invalidate the open transactions afterwards."""
+    source = upload.source
     yield from _find_leader(session, timeout)
     request = _LOAD._replace(timeout=timeout, upload=upload)
     if source.script is not None:
@@ -118,8 +126,12 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
         raise _load_error(error, source) from error
     finally:
         session.database.expire_schema()
-    yield from invalidate_transactions(session, timeout)
-    upload.finish()
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Return whether a node has loaded nothing because it was not ready. The file can be sent again."""
+    cause = error.__cause__
+    return isinstance(cause, OutcomeUnknownError) and (cause.body or "").strip() in _NOT_LOADED
 
 
 def _find_leader(session: Session, timeout: float | None) -> Flow[None]:

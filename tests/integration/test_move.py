@@ -13,9 +13,12 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
+from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.transfer import Transfer
 from pyrqlite.admin import Admin
 from pyrqlite.admin._files import FileUpload
 from pyrqlite.local_cluster import LocalCluster
+from pyrqlite.node import Node
 from tests.integration.conftest import Connect
 from tests.rqlited import wait_until
 from tests.servers import RunningServer
@@ -208,6 +211,48 @@ def test_ctrl_c(
         assert main([command, server.url, write(SHOP), "--yes"]) == 130
     assert said in capsys.readouterr().err
     assert main(["compare", server.url, kept]) == 0
+
+
+@pytest.mark.parametrize(
+    ("said", "is_applied", "uploads", "code"),
+    [
+        ("store not ready", False, 2, 0),
+        ("leadership lost while committing log", True, 1, 0),
+        ("leadership lost while committing log", False, 1, 1),
+    ],
+)
+def test_election_during_the_load(
+    server: RunningServer,
+    monkeypatch: pytest.MonkeyPatch,
+    said: str,
+    is_applied: bool,
+    uploads: int,
+    code: int,
+) -> None:
+    send, sent = Transfer.send, list[Request]()
+
+    def fail_once(self: Transfer, node: Node, request: Request) -> Response:
+        if request.upload is not None:
+            sent.append(request)
+        if request.upload is None or len(sent) > 1:
+            return send(self, node, request)
+        request.upload.begin()
+        while not is_applied and request.upload.left:
+            request.upload.read(request.upload.left)
+        response = send(
+            self, node, request if is_applied else request._replace(upload=None, body=b"--")
+        )
+        return response._replace(status=500, body=said.encode())
+
+    monkeypatch.setattr(Transfer, "send", fail_once)
+    assert main(["load", server.url, write(SHOP)]) == code
+    assert len(sent) == uploads
+
+
+def test_backup_is_cut_once(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    problems = iter(["it is cut", None])
+    monkeypatch.setattr("pyrqlite.admin._checks.SqliteCheck.problem", lambda _: next(problems))
+    assert main(["load", server.url, write(SHOP)]) == 0
 
 
 def test_bar_on_a_terminal(
