@@ -6,6 +6,7 @@ The methods that talk to the server are generators. `Connection` and `AsyncConne
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from pyrqlite import errors
@@ -20,6 +21,7 @@ from pyrqlite._engine.session import (
     call_options,
     pending_writes,
 )
+from pyrqlite._engine.transaction.control import migrating
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._forks import with_lock
@@ -86,6 +88,17 @@ class BaseConnection(Generic[R]):
     def closed(self) -> bool:
         """Whether close() was called."""
         return self._session is None
+
+    def migration(self, *, check_foreign_keys: bool = False) -> AbstractContextManager[None]:
+        """Return a `pipeline` block in which tables can be rebuilt while other clients write to them.
+
+        Only the commit runs an INSERT ... SELECT of the block, unless a later statement uses its rows. DROP TABLE
+        leaves the rows of other tables alone. If that needs foreign keys off, that holds for the transaction.
+        Then, or with `check_foreign_keys`, the commit raises IntegrityError if any row violates a foreign key.
+
+        The block itself sends nothing, so it is a plain `with` in asyncio too.
+        """
+        return migrating(self.session, checks_keys=check_foreign_keys)
 
     @property
     def in_transaction(self) -> bool:

@@ -18,7 +18,7 @@ from sqlalchemy.dialects.sqlite.base import (
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import pyrqlite
-from sqlalchemy_rqlite.batch_mode import check_ddl
+from sqlalchemy_rqlite.batch_mode import is_step, step
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
 
@@ -148,11 +148,6 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         """Return a cursor whose result is a stream, for `yield_per` and `stream_results`."""
         cursor: DBAPICursor = self.create_default_cursor().with_streams()
         return cursor
-
-    def pre_exec(self) -> None:
-        """Raise NotSupportedError for a step of Alembic's batch mode that would lose rows."""
-        if self.isddl and self.compiled is not None:
-            check_ddl(self.root_connection, self.compiled.statement)
 
     def _setup_ins_pk_from_lastrowid(self) -> Sequence[Any]:
         compiled: Any = self.compiled
@@ -286,6 +281,24 @@ class RqliteDialect(Reflection):
     def detect_autocommit_setting(self, dbapi_conn: DBAPIConnection) -> bool:
         """Return whether the connection is in autocommit mode."""
         return self.get_isolation_level(dbapi_conn) == "AUTOCOMMIT"
+
+    def do_execute(
+        self, cursor: DBAPICursor, statement: str, parameters: Any, context: Any = None
+    ) -> None:
+        """Run a statement. The steps of Alembic's batch mode wait for the commit."""
+        if context is not None and (context.isddl or context.isinsert):
+            connection, element = context.root_connection, context.compiled.statement
+            if is_step(connection, element):
+                with step(connection, element):
+                    cursor.execute(statement, parameters)
+                return
+        cursor.execute(statement, parameters)
+
+    def do_execute_no_params(
+        self, cursor: DBAPICursor, statement: str, context: Any = None
+    ) -> None:
+        """Do the same without parameters."""
+        self.do_execute(cursor, statement, (), context)
 
     def do_commit(self, dbapi_connection: PoolProxiedConnection) -> None:
         """Commit, or roll back after an error: SQLAlchemy then returns the connection to its pool as it is."""

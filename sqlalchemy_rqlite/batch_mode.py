@@ -1,62 +1,67 @@
-"""Stop Alembic's batch mode before it loses rows.
+"""Run Alembic's batch mode as a migration of the driver.
 
-It copies a table, drops it, and renames the copy. It expects that foreign keys are off. If the server enforces
-them, DROP TABLE first deletes the rows, and ON DELETE then changes those that refer to them, also in the copy.
+Alembic creates a table, copies the rows, drops the old table and renames the new one. These steps have to be one
+transaction in every mode. Else the rows that others insert after the copy would be lost.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import exc
+from sqlalchemy import Insert
 from sqlalchemy.schema import CreateTable, DropTable
 
-from pyrqlite import NotSupportedError, fold, quote_name
-
 if TYPE_CHECKING:
-    from sqlalchemy import Connection, CursorResult
+    from sqlalchemy import Connection
 
 _PREFIX = "_alembic_tmp_"
-# In `Connection.info`: the name of the copy, from its CREATE TABLE until the next DROP TABLE.
-_COPY = "rqlite_batch_copy"
-_FOREIGN_KEYS = """
-SELECT t.name, k."table", group_concat(printf('"%w" NOTNULL', k."from"), ' AND ')
-FROM sqlite_master t, pragma_foreign_key_list(t.name) k WHERE t.type = 'table' GROUP BY t.name, k.id
-"""
+_LONGEST_NAME = 50  # Alembic cuts the name of the new table there
+# In `Connection.info`, while the new table has its temporary name: that name, and whether the last step commits.
+_REBUILD = "rqlite_rebuild"
 
 
-def check_ddl(connection: Connection, statement: object) -> None:
-    """Raise NotSupportedError if the statement is part of a rebuild of a table that rows refer to."""
-    if isinstance(statement, CreateTable) and statement.element.name.startswith(_PREFIX):
-        copy = fold(statement.element.name)
-        _refuse_references(connection, copy)
-        connection.info[_COPY] = copy
-    elif isinstance(statement, DropTable):
-        copy = _copy_name(statement.element.name)
-        if connection.info.pop(_COPY, None) == copy:
-            _refuse_references(connection, copy)  # now the copy has rows, which may refer too
+def is_step(connection: Connection, statement: object) -> bool:
+    """Return whether the statement is a part of a rebuild."""
+    name = _table_of(statement)
+    if isinstance(statement, DropTable) and _REBUILD in connection.info:
+        return connection.info[_REBUILD][0] in (name, (_PREFIX + name)[:_LONGEST_NAME])
+    return name.startswith(_PREFIX) and (
+        isinstance(statement, CreateTable) or _REBUILD in connection.info
+    )
 
 
-def _copy_name(table: str) -> str:
-    return fold(_PREFIX + table)[:50]  # Alembic cuts it there
+def _table_of(statement: object) -> str:
+    if isinstance(statement, CreateTable | DropTable):
+        return statement.element.name
+    if isinstance(statement, Insert):
+        return getattr(statement.table, "name", "")
+    return getattr(statement, "table_name", "")  # Alembic's RenameTable
 
 
-def _refuse_references(connection: Connection, copy: str) -> None:
-    if not _read(connection, "PRAGMA foreign_keys").scalar():
-        return
-    for child, parent, refers in map(tuple, _read(connection, _FOREIGN_KEYS).all()):
-        if _copy_name(parent) != copy or fold(child) == fold(parent):
-            continue
-        query = f"SELECT EXISTS (SELECT 1 FROM {quote_name(child)} WHERE {refers})"
-        if _read(connection, query).scalar():
-            error = NotSupportedError(
-                f"batch mode cannot rebuild {parent}: the server enforces foreign keys, and rows of "
-                f"{parent if fold(child) == copy else child} refer to it. To add, rename or drop a column, give "
-                'batch_alter_table recreate="never". For other changes, start rqlited without -fk for that time'
-            )
-            raise exc.NotSupportedError(None, None, error)
-
-
-def _read(connection: Connection, sql: str) -> CursorResult[Any]:
-    # At the connection's own level, a node that lags could miss rows.
-    return connection.exec_driver_sql(sql, execution_options={"rqlite_level": "linearizable"})
+@contextmanager
+def step(connection: Connection, statement: object) -> Iterator[None]:
+    """Return the block in which a step of a rebuild runs."""
+    dbapi: Any = connection.connection
+    driver = dbapi.driver_connection
+    if isinstance(statement, CreateTable):
+        level = connection.dialect.get_isolation_level(dbapi.dbapi_connection)
+        begins = not driver.in_transaction
+        connection.info[_REBUILD] = _table_of(statement), begins and level in (None, "AUTOCOMMIT")
+        if begins:
+            dbapi.cursor().execute("BEGIN")
+    name, commits = connection.info[_REBUILD]
+    try:
+        with driver.migration():
+            yield
+    except BaseException:
+        if isinstance(statement, CreateTable):  # after any other step Alembic drops the new table
+            del connection.info[_REBUILD]
+            if commits:
+                dbapi.rollback()
+        raise
+    if _table_of(statement) == name and not isinstance(statement, CreateTable | Insert):
+        del connection.info[_REBUILD]
+        if commits:
+            connection.dialect.do_commit(dbapi)

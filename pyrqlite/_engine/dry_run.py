@@ -10,8 +10,9 @@ from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.returning import PREAMBLE
+from pyrqlite._protocol import without_foreign_keys
 from pyrqlite._protocol.endpoints import REQUEST
-from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.messages import Answer, Item, Result, item
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InternalError
 
@@ -29,19 +30,26 @@ class DryRun(NamedTuple):
     results: Sequence[Result]
 
 
-def dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
-    """Run `items` on the leader, and roll them back."""
-    return retry_missing_table(session, VERSIONS, lambda: _dry_run(session, items))
+def dry_run(session: Session, items: Sequence[Item], *, has_keys_off: bool = False) -> Flow[DryRun]:
+    """Run `items` on the leader, and roll them back. If it `has_keys_off`, foreign keys are not enforced."""
+    return retry_missing_table(session, VERSIONS, lambda: _dry_run(session, items, has_keys_off))
 
 
-def _dry_run(session: Session, items: Sequence[Item]) -> Flow[DryRun]:
+def _dry_run(session: Session, items: Sequence[Item], has_keys_off: bool) -> Flow[DryRun]:
     # The last statement fails whenever it is run.
     abort = item("SELECT json_extract('{}', ?)", [_ABORT])
-    lead = [TAKE_LOCK, CLOCK, _KEEP_IN_MEMORY]
+    lead = [TAKE_LOCK, CLOCK] if has_keys_off else [TAKE_LOCK, CLOCK, _KEEP_IN_MEMORY]
     count = len(lead) + len(items) + 1
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
     sent = [*lead, *(map(_keep_from_rewriter, items) if is_parsed else items), abort]
-    answer = yield from send_repeatable(session, sent, REQUEST._replace(is_parsed=is_parsed))
+    endpoint = REQUEST._replace(is_parsed=is_parsed, is_transaction=not has_keys_off)
+    if has_keys_off:
+        # The embedded server refuses the PRAGMA, which must not end the dry run.
+        sent = [_KEEP_IN_MEMORY, *without_foreign_keys.dry_run_request(sent)]
+        answer = yield from send_repeatable(session, sent, endpoint)
+        answer = without_foreign_keys.dry_run_answer(Answer(answer.results[1:]))
+    else:
+        answer = yield from send_repeatable(session, sent, endpoint)
     results = answer.results
     failed = results[-1].error if results else None
     is_complete = len(results) == count

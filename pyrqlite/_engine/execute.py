@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
-from pyrqlite._engine.foreign_keys import expects_no_actions
+from pyrqlite._engine.foreign_keys import needs_keys_off
 from pyrqlite._engine.prepare import Prepared, Rows, adapt_row, adapt_rows, drop_returning, prepare
 from pyrqlite._engine.read import read, read_plain
 from pyrqlite._engine.schema import current_schema
@@ -14,7 +14,6 @@ from pyrqlite._engine.settings import (
     accept_setting,
     answer_setting,
     apply_settings,
-    check_foreign_keys,
 )
 from pyrqlite._engine.transaction.control import control
 from pyrqlite._engine.transaction.execute import execute_in
@@ -117,8 +116,6 @@ def _dispatch(
     refuse(statement)
     if session.state.settings:
         statement = yield from apply_settings(session, statement)
-    if expects_no_actions(session, statement):
-        yield from check_foreign_keys(session, statement)
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
     was_open = session.transaction is not None
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
@@ -127,7 +124,11 @@ def _dispatch(
     if transaction is not None:
         flow = execute_in(session, transaction, statement, rows, options)
         return (yield from (flow if was_open else _execute_first(session, transaction, flow)))
-    if session.options.exactly_once and statement.has_returning and not options.queue:
+    changes = kind in (StatementKind.WRITE, StatementKind.DEFINITION)
+    if changes and (yield from needs_keys_off(session, [statement])):
+        options = options.replace(has_keys_off=True)
+    may_lack_rows = session.options.exactly_once or options.has_keys_off
+    if may_lack_rows and statement.has_returning and not options.queue:
         return (yield from _write_in_transaction(session, statement, rows, options))
     if kind is StatementKind.WRITE:
         flow = resolve_violation(session, None, statement, write(session, statement, rows, options))

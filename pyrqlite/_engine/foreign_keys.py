@@ -1,65 +1,83 @@
-"""Protect the rows of a program that has foreign keys off, if the server enforces them.
+"""Decide what runs with foreign keys off, on a server that enforces them.
 
-A write that only breaks a key needs no check: the server refuses it.
-But ON DELETE and ON UPDATE change rows silently.
+With them on, DROP TABLE first deletes the rows, and ON DELETE then changes those of other tables. So a table can
+only be rebuilt with them off. As in SQLite, that holds for a whole transaction.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 
+from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import Session
+from pyrqlite._engine.transaction.steps import Write
+from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._plan.footprint import written_by_foreign_keys
+from pyrqlite._plan.syntax import dropped_table
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError
 
 
-def expects_no_actions(session: Session, statement: Statement) -> bool:
-    """Return whether this statement may start actions of foreign keys that the program does not expect.
+def needs_keys_off(session: Session, statements: Sequence[Statement]) -> Flow[bool]:
+    """Return whether the server has to turn foreign keys off for these writes.
 
-    In `sqlite3` they are off by default, so migrations drop and rebuild tables without a PRAGMA.
+    In `sqlite3` they are off by default, so its programs drop and rebuild tables without a PRAGMA.
     """
-    wanted = session.state.foreign_keys
-    if _dropped_table(statement) is not None:
-        return session.mode.like_sqlite3 if wanted is None else not wanted
-    return wanted is False and statement.kind is StatementKind.WRITE
+    wanted, transaction = session.state.foreign_keys, session.transaction
+    keeps_children = session.is_migrating or (wanted is None and session.mode.like_sqlite3)
+    dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
+    if wanted is not False and not dropped:
+        return False
+    if dropped and transaction is None:
+        session.database.expire_schema()  # another client may have added a table
+    schema = yield from current_schema(session)
+    if schema is None:
+        return True  # without -fk it changes nothing
+    if wanted is False or not schema.enforces_foreign_keys:
+        return schema.enforces_foreign_keys
+    if transaction is not None and transaction.history.changes_schema:
+        schema = yield from transaction.own_schema()
+    parents = {key.parent for table in schema.tables.values() for key in table.foreign_keys}
+    for node in (each.tree for each in statements):
+        parents.update(key.parent.folded for key in node.walk(tree.ForeignKey))
+        if isinstance(node, tree.AlterTable) and isinstance(node.new, tree.Name):
+            parents.add(node.new.folded)  # references follow a table that is renamed
+    return not dropped.isdisjoint(parents)
 
 
-def _dropped_table(statement: Statement) -> str | None:
-    if statement.verb == "DROP":  # no other statement is parsed for this
-        match statement.tree:
-            case tree.Drop("table", name=name):
-                return name.folded
-    return None
+def turn_keys_off(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:
+    """Turn foreign keys off for the whole transaction, if its next write needs that.
+
+    Raises NotSupportedError if an earlier write might then do something else.
+    """
+    history = transaction.history
+    if history.has_keys_off or not (yield from needs_keys_off(session, [statement])):
+        return
+    schemas = [*history.schemas]
+    if history.changes_schema:
+        schemas.append((yield from transaction.own_schema()))
+    for write in history.writes:
+        if any(_may_have_actions(write, schema) for schema in schemas):
+            raise NotSupportedError(
+                "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
+                f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"
+            )
+    history.turn_keys_off()
+    if session.is_migrating and session.state.foreign_keys is not False:
+        history.check_keys_at_commit()
 
 
-def refuse_actions(
-    statement: Statement, schema: Schema, is_true: Callable[[str], Flow[bool]]
-) -> Flow[None]:
-    """Raise NotSupportedError if foreign keys may change rows. `is_true` runs a query before the statement."""
-    if (dropped := _dropped_table(statement)) is not None:
-        children, parents = schema.tables.keys() - {dropped}, {dropped}
-    else:
-        written = written_by_foreign_keys(statement.text, schema)
-        children, parents = written or set(), {*schema.tables}
-        if written is None:
-            children, parents = parents, {name.folded for name in statement.tree.walk(tree.Name)}
-    for name in sorted(children & schema.tables.keys()):
-        child = schema.tables[name]
-        for key in child.foreign_keys:
-            if key.parent not in parents or key.parent not in schema.tables:
-                continue
-            refers = " AND ".join(f"{quote_name(column)} NOTNULL" for column in key.columns)
-            if isinstance(child.definition, tree.Unknown):
-                refers = "1"  # any row may: the columns of the key are not known
-            query = f"SELECT EXISTS (SELECT 1 FROM {quote_name(name)} WHERE {refers})"
-            if (yield from is_true(query)):
-                raise NotSupportedError(
-                    f"the server enforces foreign keys, so this would reach the rows of {child.name}, which "
-                    f"refer to {key.parent}: start rqlited without -fk to rebuild tables, and with it afterwards. "
-                    "If you want to change these rows, execute PRAGMA foreign_keys = ON"
-                )
+def _may_have_actions(write: Write, schema: Schema) -> bool:
+    parents = {
+        key.parent for each in schema.tables.values() for key in each.foreign_keys if key.has_action
+    }
+    if write.definition is not None:
+        return dropped_table(write.definition) in parents
+    if not (write.is_dml and write.rowcount and parents):
+        return False
+    if write.has_known_tables and parents.isdisjoint(write.access.written):
+        return False
+    return written_by_foreign_keys(write.statement, schema) != set()

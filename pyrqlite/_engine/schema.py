@@ -126,10 +126,10 @@ def schema_from_results(results: Sequence[Result], previous: Schema | None) -> S
     return schema_from_rows(texts, previous)
 
 
-def schema_after(session: Session, items: Sequence[Item]) -> Flow[Schema]:
+def schema_after(session: Session, items: Sequence[Item], *, has_keys_off: bool) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
     asked = [*items, *SCHEMA_QUERIES]
-    results = (yield from dry_run(session, asked)).results
+    results = (yield from dry_run(session, asked, has_keys_off=has_keys_off)).results
     error = first_error(results[: len(items)])
     if error is not None:
         raise error

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.foreign_keys import expects_no_actions, refuse_actions
+from pyrqlite._engine.foreign_keys import needs_keys_off
 from pyrqlite._engine.key_reservation import with_next_key_in_text
 from pyrqlite._engine.prepare import drop_returning, prepare
 from pyrqlite._engine.schema import (
@@ -36,7 +35,7 @@ from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import PragmaKind, pragma_kind, refuse
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, requested_setting
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._transport.io import Flow
@@ -55,7 +54,7 @@ def execute_script(session: Session, script: str, options: CallOptions) -> Flow[
 
     An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
     transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
-    before it and what comes after it are applied separately.
+    before it and what comes after it are applied separately. So are the parts with foreign keys off and on.
     """
     Transaction.drop_refused(session)
     yield from commit_open(session)
@@ -92,26 +91,44 @@ def _open_begin(statements: Sequence[Statement]) -> int:
     return begin
 
 
-def _apply(
-    session: Session, statements: Sequence[Statement], options: CallOptions
-) -> Flow[Outcome]:
+def _apply(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[None]:
     """Take the settings among these statements, and send the others."""
     kept: list[Statement] = []
-    without_actions: set[int] = set()
+    in_transaction = False
     for statement in statements:
         if statement.verb in ("BEGIN", "COMMIT", "END"):
+            in_transaction = statement.verb == "BEGIN"
             continue
+        if pragma_name(statement) == "foreign_keys" and (value := requested_setting(statement)):
+            if in_transaction and (value != "0" or session.state.foreign_keys):
+                continue  # as in SQLite
+            if kept and not in_transaction and (yield from _switches_keys(session, kept, value)):
+                yield from _send(session, kept, options)
+                kept = []
         if statement.kind is StatementKind.PRAGMA and (
             pragma_kind(statement) is PragmaKind.READ
             or (yield from accept_setting(session, statement, options))
         ):
             continue  # nobody sees its answer
         refuse(statement)
-        if expects_no_actions(session, statement):
-            without_actions.add(len(kept))
         unread, _ = drop_returning(statement, [])
         kept.append((yield from apply_settings(session, unread)))
-    flow = write_script(session, kept, replace(options, queue=False, wait=False), without_actions)
+    if kept:
+        yield from _send(session, kept, options)
+
+
+def _switches_keys(session: Session, earlier: Sequence[Statement], value: str) -> Flow[bool]:
+    """Return whether PRAGMA foreign_keys with this value changes what holds for the earlier statements."""
+    schema = yield from current_schema(session)
+    if schema is not None and not schema.enforces_foreign_keys:
+        return False
+    return (yield from needs_keys_off(session, earlier)) != (value == "0")
+
+
+def _send(session: Session, kept: Sequence[Statement], options: CallOptions) -> Flow[Outcome]:
+    has_keys_off = yield from needs_keys_off(session, kept)
+    options = replace(options, queue=False, wait=False, has_keys_off=has_keys_off)
+    flow = write_script(session, kept, options)
     flow = classify_script_error(session, kept, flow)
     only_reads = all(statement.kind is StatementKind.READ for statement in kept)
     return (yield from (flow if only_reads else in_turn(session, flow)))
@@ -141,20 +158,14 @@ def _check_allowed(statements: Sequence[Statement]) -> None:
 
 
 def write_script(
-    session: Session,
-    statements: Sequence[Statement],
-    options: CallOptions,
-    without_actions: Collection[int] = (),
+    session: Session, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[Outcome]:
-    """Apply all statements of a script, or none if one fails.
-
-    `without_actions` are the indexes of those for which foreign keys must not change rows.
-    """
+    """Apply all statements of a script, or none if one fails."""
     writes = any(each.kind is StatementKind.WRITE or each.verb == "DROP" for each in statements)
     while True:
-        stored = (yield from current_schema(session)) if writes or without_actions else None
+        stored = (yield from current_schema(session)) if writes else None
         try:
-            return (yield from _attempt(session, statements, options, without_actions, stored))
+            return (yield from _attempt(session, statements, options, stored))
         except OldSchemaError:
             session.database.expire_schema()
 
@@ -163,7 +174,6 @@ def _attempt(
     session: Session,
     statements: Sequence[Statement],
     options: CallOptions,
-    without_actions: Collection[int],
     known: Schema | None,
 ) -> Flow[Outcome]:
     """Apply a script, if the schema before it is the `known` one."""
@@ -173,20 +183,15 @@ def _attempt(
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
 
-    def is_true(query: str) -> Flow[bool]:
-        results = (yield from dry_run(session, [*items, query])).results
-        return bool(results[-1].check().values[0][0])
-
-    for index, statement in enumerate(statements):
-        if index in without_actions and known is not None and known.enforces_foreign_keys:
-            schema = schema or (yield from schema_after(session, items))
-            yield from refuse_actions(statement, schema, is_true)
+    for statement in statements:
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
         elif schema is None and may_insert_into(statement, defined):
             # Its DEFAULTs are not in the cached schema.
-            schema = known and (yield from schema_after(session, items))
+            schema = known and (
+                yield from schema_after(session, items, has_keys_off=options.has_keys_off)
+            )
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
             current = known

@@ -43,6 +43,7 @@ from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
+from pyrqlite._protocol import without_foreign_keys
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
@@ -178,9 +179,13 @@ def _send_after_watermark(
     lead = [versions.raise_watermark(session.database.clock)]
     if not endpoint.is_queued:
         lead += versions.KEEP_SO_FAR
-    answer = yield from send_statements(
-        session, endpoint, [*lead, *items], timeout, RequestKind.WRITE
-    )
+    sent = [*lead, *items]
+    if endpoint.has_keys_off:
+        sent = without_foreign_keys.write_request(sent)
+        answer = yield from send_statements(session, EXECUTE, sent, timeout, RequestKind.WRITE)
+        answer = without_foreign_keys.write_answer(answer)
+    else:
+        answer = yield from send_statements(session, endpoint, sent, timeout, RequestKind.WRITE)
     if len(answer.results) > len(lead):
         session.database.clock.watermark = int(lead[0][1])
     return Answer(answer.results[len(lead) :] or answer.results[-1:])

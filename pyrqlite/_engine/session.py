@@ -57,6 +57,8 @@ class CallOptions:
     freeze: bool = True
     # If not 0, the result is a stream, with at most so many rows in a batch.
     batch_rows: int = 0
+    # The server has to turn foreign keys off for this write.
+    has_keys_off: bool = False
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the file of a local node may answer.
@@ -138,6 +140,8 @@ class Session:
     transaction: Transaction | None = None
     # How many pipeline blocks are open.
     pipelines: int = 0
+    # One of them is a `migration` block.
+    is_migrating: bool = False
     # The last transaction had a conflict. The next one reads at the leader.
     has_conflicted: bool = False
     # One of its writes failed at the commit. The next one asks the server, so that it gets the real error.

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from functools import partial
-
-from pyrqlite._engine.foreign_keys import refuse_actions
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
-from pyrqlite._engine.transaction.execute import execute_in
 from pyrqlite._engine.transaction.locks import lock_timeout
 from pyrqlite._sql import tree
 from pyrqlite._sql.like import with_case_sensitive_like
@@ -47,12 +43,15 @@ def accept_setting(session: Session, statement: Statement, options: CallOptions)
         return True
     value = requested_setting(statement)
     if value is None:
-        return False
+        return pragma_name(statement) == "foreign_keys" and session.state.foreign_keys is False
     found = yield from _read_setting(session, statement, options)
     name = pragma_name(statement)
     holds = [str(cell).lower() for row in found.rows for cell in row] == [value]
     if name == "foreign_keys" and (holds or value == "0"):
-        session.state.foreign_keys = value != "0"
+        open_ = session.transaction
+        is_inside = open_ is not None and (open_.is_explicit or bool(open_.history.writes))
+        if not (is_inside and session.state.foreign_keys):  # there SQLite leaves them on
+            session.state.foreign_keys = value != "0"
         return True
     return holds
 
@@ -64,6 +63,8 @@ def answer_setting(session: Session, statement: Statement, options: CallOptions)
     if reads_own_setting(statement):
         name = pragma_name(statement)
         return Outcome([(name, "")], [(int(name in session.state.settings),)])
+    if pragma_name(statement) == "foreign_keys" and requested_setting(statement) is None:
+        return Outcome([("foreign_keys", "")], [(0,)])
     if not answers_when_set(statement):
         return Outcome()
     return (yield from _read_setting(session, statement, options))
@@ -95,30 +96,6 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
     if "recursive_triggers" in settings:
         yield from _refuse_recursion(session, statement)
     return statement
-
-
-def check_foreign_keys(session: Session, statement: Statement) -> Flow[None]:
-    """Raise NotSupportedError if foreign keys may change rows. This is for programs that have them off."""
-    transaction = session.transaction
-    if statement.verb == "DROP" and (
-        transaction is None or not (transaction.history.writes or transaction.history.observations)
-    ):
-        session.database.expire_schema()  # another client may have added a table
-    schema = yield from current_schema(session)
-    if schema is None or not schema.enforces_foreign_keys:
-        return
-    if transaction is not None and transaction.history.changes_schema:
-        schema = yield from transaction.own_schema()
-    yield from refuse_actions(statement, schema, partial(_is_true, session))
-
-
-def _is_true(session: Session, sql: str) -> Flow[bool]:
-    query, options = parse(sql), CallOptions()
-    if session.transaction is None:
-        found = yield from read_plain(session, Query(query, query, ()), options)
-    else:
-        found = yield from execute_in(session, session.transaction, query, [()], options)
-    return bool(found.rows[0][0])
 
 
 def _refuse_repointing(session: Session, table: tree.Name) -> Flow[None]:

@@ -41,7 +41,7 @@ from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import DatabaseError, ProgrammingError
+from pyrqlite.errors import DatabaseError, NotSupportedError, ProgrammingError
 
 _MISSING = ("no such column", "has no column named", "no such table")
 
@@ -164,6 +164,13 @@ def send_with_versions(
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
+    if options.has_keys_off:
+        if options.queue or not options.freeze:
+            raise NotSupportedError(
+                "foreign keys cannot be off for a write with `queue` or without `freeze`: "
+                "execute PRAGMA foreign_keys = ON"
+            )
+        endpoint = endpoint._replace(has_keys_off=True)
     if not options.freeze:
         endpoint = endpoint._replace(is_rewritten=True)
     if options.queue:

@@ -83,7 +83,7 @@ class Footprints:
         write_count = sum(each.verb != "UPDATE" for each in writes) + bool(updated)
         is_indirect = any(each.is_indirect for each in actions)
         return Footprint(
-            frozenset(name for name in read if name in self._tables or _shows_schema(name)),
+            frozenset(name for name in read if name in self._tables or is_catalog(name)),
             frozenset(written),
             tuple(updated),
             is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
@@ -192,7 +192,8 @@ def hides_reads(node: tree.Node) -> bool:
     return False
 
 
-def _shows_schema(name: str) -> bool:
+def is_catalog(name: str) -> bool:
+    """Return whether a table of this folded name describes the schema."""
     return name == "sqlite_master" or name.startswith("pragma_")
 
 

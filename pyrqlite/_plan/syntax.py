@@ -43,6 +43,15 @@ def ignores_schema(statement: Statement) -> bool:
     return statement.kind is StatementKind.PRAGMA
 
 
+def dropped_table(statement: Statement) -> str | None:
+    """Return the folded name in a DROP TABLE; None for other statements."""
+    if statement.verb == "DROP":  # no other statement is parsed for this
+        match statement.tree:
+            case tree.Drop("table", name=name):
+                return name.folded
+    return None
+
+
 def only_adds(ddl: Statement) -> bool:
     """Return whether DDL creates something or adds a column. Then it names all tables that it matters to."""
     node = ddl.tree

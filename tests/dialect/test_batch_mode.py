@@ -1,4 +1,4 @@
-"""Alembic's batch mode keeps the rows that refer to the table, or raises before anything is lost."""
+"""Alembic's batch mode keeps the rows that refer to the table, and those that others insert meanwhile."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from sqlalchemy import Connection, Engine, NullPool, create_engine, exc, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from rqlite_embedded import EmbeddedServer, Options
+from tests.busy_writer import busy_writer
 from tests.rqlited import NodeOptions, running_node
 from tests.servers import fresh
 
@@ -101,32 +102,69 @@ REFERENCES = {
 
 
 @pytest.mark.parametrize("kind", REFERENCES)
-def test_rows_that_refer_stop_the_rebuild(run: Run, kind: str) -> None:
+def test_rows_that_refer_are_kept(run: Run, kind: str) -> None:
     def work(connection: Connection) -> None:
         execute(connection, REFERENCES[kind])
         before = contents(connection)
-        for _ in range(2):  # in the transaction that wrote the rows, and after it
-            with pytest.raises(exc.NotSupportedError, match="never"), batch(connection) as table:
-                table.drop_column("old")
-            connection.commit()
-            assert contents(connection) == before
-        with batch(connection, recreate="never") as table:  # as the error advises
+        with batch(connection) as table:  # in the transaction that wrote the rows
             table.drop_column("old")
-            table.alter_column("up", new_column_name="above")
+        connection.commit()
+        with batch(connection) as table:
+            table.alter_column("code", nullable=False)
         connection.commit()
         assert contents(connection) == {**before, TABLE: [(1, "a", None), (2, "b", 1)]}
 
     run(work)
 
 
-def test_a_new_self_reference_stops_it(run: Run) -> None:
+VIOLATIONS: dict[str, Callable[[Any], object]] = {
+    "NOT NULL": lambda table: table.alter_column("up", nullable=False),
+    "UNIQUE": lambda table: table.create_unique_constraint("one", ["old"]),
+    "CHECK": lambda table: table.create_check_constraint("some", "old > 0"),
+    "FOREIGN KEY": lambda table: table.create_foreign_key("old", TABLE, ["old"], ["id"]),
+}
+
+
+def test_rows_that_violate_the_new_definition_stop_it(run: Run) -> None:
     def work(connection: Connection) -> None:
-        execute(connection, PARENT)
-        before = contents(connection)
-        with pytest.raises(exc.NotSupportedError, match=TABLE), batch(connection) as table:
-            table.create_foreign_key("up", TABLE, ["up"], ["id"], ondelete="SET NULL")
+        execute(connection, with_child("CASCADE"))
         connection.commit()
-        assert contents(connection) == before
+        before = contents(connection)
+        for kind, change in VIOLATIONS.items():
+            connection.rollback()
+            with (
+                pytest.raises(exc.IntegrityError, match=kind),
+                connection.begin(),
+                batch(connection) as table,
+            ):
+                change(table)
+            assert contents(connection) == before
+
+    run(work)
+
+
+def test_it_copies_once_beside_a_writer(
+    run: Run, enforcing: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def work(connection: Connection) -> None:
+        execute(connection, with_child("CASCADE"))
+        execute(connection, f"CREATE INDEX codes ON {TABLE} (code)")
+        execute(
+            connection,
+            "CREATE TABLE version (v TEXT PRIMARY KEY); INSERT INTO version VALUES ('a')",
+        )
+        connection.commit()
+        with busy_writer(
+            monkeypatch, enforcing, f"INSERT INTO {TABLE} (code) VALUES (?)", False
+        ) as traffic:
+            for column in ("old", "up"):
+                with batch(connection) as table:
+                    table.drop_column(column)
+            execute(connection, "UPDATE version SET v = 'b' WHERE v = 'a'")
+            connection.commit()
+        assert traffic.count("INSERT INTO _alembic_tmp_") == 2
+        found = contents(connection)
+        assert (len(found[TABLE]), found["order"]) == (2 + traffic.inserts, [(1, "a")])
 
     run(work)
 

@@ -9,8 +9,10 @@ import pytest
 from django.apps.registry import Apps
 from django.core import checks
 from django.db import IntegrityError, connection, models, transaction
+from django.db.migrations.recorder import MigrationRecorder
 from django.utils import timezone
 
+from tests.busy_writer import busy_writer
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer, Order
 from tests.servers import Server, fresh
@@ -73,6 +75,31 @@ class TestRebuild:
         with pytest.raises(IntegrityError):
             Customer.objects.create(name="ann")
         assert Customer.objects.create(name="cy").pk == 3
+
+    @pytest.mark.parametrize("autocommit", [True, False])
+    def test_copies_once_beside_a_writer(
+        self, tables: Any, monkeypatch: pytest.MonkeyPatch, autocommit: bool
+    ) -> None:
+        recorder = MigrationRecorder(connection)
+        recorder.ensure_schema()
+        old = Customer._meta.get_field("name")
+        wider = changed(models.CharField(max_length=90), "name")
+        indexed = changed(models.CharField(max_length=90, db_index=True), "name")
+        others = [each.column for each in Customer._meta.fields if each.name not in ("id", "name")]
+        columns = ", ".join(map(connection.ops.quote_name, others))
+        insert = f"INSERT INTO shop_customer (name, {columns}) "
+        insert += f"SELECT ?, {columns} FROM shop_customer ORDER BY id LIMIT 1"
+        with (
+            busy_writer(monkeypatch, tables.settings_dict["NAME"], insert, autocommit) as traffic,
+            connection.schema_editor() as editor,
+        ):
+            editor.alter_field(Customer, old, wider)
+            editor._constraint_names(Customer)
+            editor.alter_field(Customer, wider, indexed)
+            recorder.record_applied("shop", "0002")
+        assert traffic.count('INSERT INTO "new__') == 2
+        assert Customer.objects.count() == 2 + traffic.inserts
+        assert len(rows()) == 2
 
     def test_is_undone_with_its_transaction(self) -> None:
         before = rows()
@@ -177,7 +204,7 @@ class TestActions:
         with connection.cursor() as cursor:
             cursor.execute("UPDATE node SET name = 'b'")
         new = changed(models.CharField(max_length=90, unique=True), "name")
-        with connection.schema_editor() as editor, pytest.raises(IntegrityError, match="UNIQUE"):
+        with pytest.raises(IntegrityError, match="UNIQUE"), connection.schema_editor() as editor:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
         assert grown()[1:] == before[1:]
 

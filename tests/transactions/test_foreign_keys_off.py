@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
 
 import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
+from pyrqlite._protocol.without_foreign_keys import write_request
 from tests.rqlited import NodeOptions
 from tests.servers import NodeFactory
 
+FAMILY = """
+CREATE TABLE parent (id INTEGER PRIMARY KEY);
+CREATE TABLE child (id INTEGER PRIMARY KEY REFERENCES parent ON DELETE CASCADE ON UPDATE CASCADE);
+INSERT INTO parent VALUES (1), (2), (3);
+INSERT INTO child VALUES (1), (2), (3)
+"""
 REBUILD = """
 CREATE TABLE new (id INTEGER PRIMARY KEY, name TEXT);
 INSERT INTO new (id) SELECT id FROM {table} ORDER BY id;
@@ -27,10 +37,7 @@ def connection(request: pytest.FixtureRequest) -> Iterator[Connection]:
     else:
         start: NodeFactory = request.getfixturevalue("rqlited_factory")
         opened = pyrqlite.connect(start(NodeOptions(foreign_keys=True)).url, isolation_level=None)
-    opened.executescript(
-        "CREATE TABLE parent (id INTEGER PRIMARY KEY);"
-        "CREATE TABLE child (id INTEGER PRIMARY KEY REFERENCES parent ON DELETE CASCADE)"
-    )
+    opened.executescript(FAMILY)
     opened.execute("PRAGMA foreign_keys = OFF")
     yield opened
     opened.close()
@@ -43,75 +50,118 @@ def rebuild(connection: Connection, table: str) -> None:
     connection.commit()
 
 
-def test_rows_of_others_are_never_deleted(connection: Connection) -> None:
-    connection.execute("INSERT INTO parent VALUES (1)")
-    connection.execute("INSERT INTO child VALUES (1)")
-    for attempt in (
-        lambda: rebuild(connection, "parent"),
-        lambda: connection.execute("DELETE FROM main.parent"),
-        lambda: connection.execute("REPLACE INTO parent VALUES (1)"),
-    ):
-        with pytest.raises(NotSupportedError, match="child"):
-            attempt()
-        connection.rollback()
-    assert connection.execute("SELECT count(*) FROM child").fetchone() == (1,)
-    rebuild(connection, "child")
-    assert connection.execute("SELECT * FROM child").fetchall() == [(1, None)]
+def answer(connection: Any, sql: str) -> object:
+    try:
+        if ";" in sql:
+            connection.executescript(sql)
+            return None
+        cursor = connection.execute(sql, [7] * sql.count("?"))
+        return cursor.fetchall() if cursor.description else cursor.rowcount
+    except (sqlite3.Error, pyrqlite.Error) as error:
+        return str(error)
 
 
-def test_empty_tables_can_be_rebuilt(connection: Connection) -> None:
-    rebuild(connection, "parent")
-    assert connection.execute("SELECT name FROM parent").fetchall() == []
-    with pytest.raises(IntegrityError):
-        connection.execute("INSERT INTO child VALUES (1)")
+STEPS = REBUILD.format(table="parent").split(";")
+WRITES = [
+    "DELETE FROM parent WHERE id = 1 -- a comment",
+    "REPLACE INTO parent (id) VALUES (2)",
+    "UPDATE parent SET id = ? WHERE id = 3 RETURNING id",
+    "INSERT INTO child SELECT max(id) + ? FROM child ORDER BY 1 RETURNING id",
+    "INSERT INTO child VALUES (1)",
+    "SELECT * FROM child",
+    "PRAGMA foreign_key_check",
+]
+PROGRAMS = {
+    "rebuild": ["PRAGMA foreign_keys", *STEPS, "BEGIN", *STEPS, *WRITES, "COMMIT"],
+    "writes": ["BEGIN", *WRITES, "ROLLBACK", *WRITES],
+    "rollback by an error": [
+        "BEGIN",
+        *STEPS,
+        "INSERT OR ROLLBACK INTO child SELECT id FROM parent",
+    ],
+    "dump": [
+        "PRAGMA foreign_keys=OFF; BEGIN; DROP TABLE parent; DROP TABLE child;"
+        "CREATE TABLE child (id REFERENCES parent); INSERT INTO child VALUES (5);"
+        "CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (5); COMMIT"
+    ],
+    "off and on": [
+        ";".join([*STEPS, "PRAGMA foreign_keys = ON", "DELETE FROM parent WHERE id = 1"]),
+        *("BEGIN", "PRAGMA foreign_keys = OFF", "DELETE FROM parent WHERE id = 2", "COMMIT"),
+    ],
+}
+AFTERWARDS = [
+    "SELECT * FROM parent",
+    "SELECT * FROM child",
+    "PRAGMA foreign_keys = ON",
+    "PRAGMA foreign_keys",
+    "INSERT INTO child VALUES (99)",
+]
 
 
-def test_they_can_be_turned_on_again(connection: Connection) -> None:
-    connection.execute("INSERT INTO parent VALUES (1)")
-    connection.execute("INSERT INTO child VALUES (1)")
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_programs_get_the_answers_of_sqlite(connection: Connection, name: str) -> None:
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle:
+        oracle.executescript(FAMILY)
+        for sql in (*PROGRAMS[name], *AFTERWARDS):
+            assert answer(connection, sql) == answer(oracle, sql), sql
+
+
+def test_an_error_applies_nothing_and_leaves_them_on(connection: Connection) -> None:
+    for wrong in ("INSERT INTO child VALUES (1)", "INSERT OR ROLLBACK INTO child VALUES (1)"):
+        with pytest.raises(IntegrityError):
+            connection.executescript(f"DELETE FROM parent; {wrong}; DELETE FROM child")
     connection.execute("PRAGMA foreign_keys = ON")
-    connection.execute("DELETE FROM parent")
-    assert connection.execute("SELECT count(*) FROM child").fetchone() == (0,)
+    connection.execute("DELETE FROM parent WHERE id > 1")
+    assert connection.execute("SELECT * FROM child").fetchall() == [(1,)]
 
 
-def test_no_action_changes_rows(connection: Connection) -> None:
-    connection.executescript(
-        """
-        CREATE TABLE tree (id INTEGER PRIMARY KEY, up REFERENCES tree ON DELETE CASCADE ON UPDATE SET NULL, a);
-        CREATE TABLE other (a);
-        CREATE TRIGGER clear AFTER INSERT ON other BEGIN DELETE FROM tree WHERE id = 1; END;
-        INSERT INTO tree (id, up) VALUES (1, NULL), (2, 1)
-        """
-    )
-    for sql in (
-        "DELETE FROM tree WHERE id = 1",
-        "UPDATE tree SET id = 3 WHERE id = 1",
-        "INSERT INTO tree (id) VALUES (1) ON CONFLICT DO UPDATE SET id = 3",
-        "INSERT INTO other VALUES (1)",
-    ):
-        with pytest.raises(NotSupportedError, match="rows of tree"):
-            connection.execute(sql)
-    with pytest.raises(NotSupportedError, match="rows of new"):
-        connection.executescript(
-            "CREATE TABLE new (id INTEGER PRIMARY KEY, up REFERENCES tree ON DELETE CASCADE);"
-            "INSERT INTO new SELECT id, up FROM tree ORDER BY id; DROP TABLE tree"
-        )
-    connection.execute("UPDATE tree SET a = 7")
-    assert connection.execute("SELECT * FROM tree").fetchall() == [(1, None, 7), (2, 1, 7)]
-    connection.execute("INSERT INTO parent VALUES (1)")
-    connection.execute("DROP TABLE parent")  # no row refers to it
+def test_an_earlier_cascade_is_not_undone(connection: Connection) -> None:
+    for sql in ("PRAGMA foreign_keys = ON", "BEGIN", "DELETE FROM parent WHERE id > 1"):
+        connection.execute(sql)
+    with pytest.raises(NotSupportedError, match="DELETE FROM parent"), connection.migration():
+        connection.execute("DROP TABLE parent")
+    connection.commit()
+    assert connection.execute("SELECT * FROM child").fetchall() == [(1,)]
+
+
+def test_a_migration_shows_and_checks_the_copied_rows(connection: Connection) -> None:
+    def begin() -> None:
+        connection.execute("BEGIN")
+        with connection.migration():
+            for sql in STEPS:
+                connection.execute(sql)
+
+    begin()
+    assert connection.execute("SELECT count(*) FROM parent").fetchall() == [(3,)]
+    connection.rollback()
+    begin()
+    assert connection.execute("INSERT INTO parent (name) VALUES ('a')").lastrowid == 4
+    connection.rollback()
+    begin()
+    connection.execute("CREATE UNIQUE INDEX odd ON parent (id % 2)")
+    with pytest.raises(IntegrityError, match="UNIQUE"):
+        connection.commit()
+    connection.rollback()
+
+
+def test_a_server_without_fk_keeps_them_off() -> None:
+    """A node replays its log with the flags that it has now."""
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as node:
+        for item in write_request(["CREATE TABLE t (a)"]):
+            for sql in str(item).split(";"):
+                if isinstance(answer(node, sql), str):
+                    break
+        assert answer(
+            node, "SELECT name, foreign_keys FROM sqlite_schema, pragma_foreign_keys"
+        ) == [("t", 0)]
 
 
 def test_they_are_off_by_default_in_sqlite3() -> None:
-    """Alembic's batch mode relies on that."""
-    connection = pyrqlite.connect(":memory:", embedded={"fk": True}, isolation_level=None)
-    connection.executescript(
-        "CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1);"
-        "CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE); INSERT INTO child VALUES (1)"
-    )
-    with pytest.raises(NotSupportedError, match="child"):
+    with closing(
+        pyrqlite.connect(":memory:", embedded={"fk": True}, isolation_level=None)
+    ) as connection:
+        connection.executescript(FAMILY)
         rebuild(connection, "parent")
-    connection.rollback()
-    connection.execute("PRAGMA foreign_keys = ON")
-    connection.execute("DROP TABLE parent")
-    connection.close()
+        connection.executescript(";".join(STEPS))
+        connection.execute("DROP TABLE parent")
+        assert connection.execute("SELECT count(*) FROM child").fetchone() == (3,)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic
@@ -31,6 +32,7 @@ from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
@@ -53,6 +55,12 @@ _TOO_BUSY = (
     "other clients change what this transaction has read faster than it can be validated: run the transaction "
     "again, or lock what it reads"
 )
+# A path without $ is an error, whose message has the path.
+_CHECK_KEYS = (
+    "SELECT json_extract('{}', printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
+    " FROM pragma_foreign_key_check"
+)
+_VIOLATION = re.compile("<<(.*)>>")
 
 
 class Commit:
@@ -115,6 +123,8 @@ class Commit:
         time = yield from replay(session, history, due)
         regions = {EVERYTHING}
         for step in history.statements:
+            if history.deferred and SCHEMA in step.access.write_set:
+                continue  # DDL shows no rows, and each conflict would cost a copy
             regions |= step.access.wide if step.access.has_known_tables else step.access.read_set
         return dict.fromkeys(regions, time) | history.observed()
 
@@ -122,6 +132,8 @@ class Commit:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
         session, history = self._session, self._history
         items = history.items
+        if history.checks_keys:
+            items.append(_CHECK_KEYS)
         if self._lock.holder is not None:
             items.append(lock_queue.release([self._lock.holder]))
         # Other transactions that read these regions conflict with this one.
@@ -152,6 +164,10 @@ class Commit:
                 # A write of a pipeline has failed, perhaps since something that was read has changed.
                 yield from validate(session, history)
             raise failure
+        if history.checks_keys and (found := _VIOLATION.search(answer.results[-1].error or "")):
+            error = statement_error("FOREIGN KEY constraint failed")
+            error.args = (f"{error}: {found[1]}",)
+            raise error
         check_all(answer.results)
         note_rowids(history.writes, answer.results)
         return answer.results
@@ -185,7 +201,7 @@ class Commit:
                     answer = yield from send_write(
                         session,
                         items,
-                        EXECUTE,
+                        EXECUTE._replace(has_keys_off=True) if history.has_keys_off else EXECUTE,
                         timeout,
                         notes,
                         begins_with_write=begins_with_write,

@@ -123,6 +123,20 @@ def pipelining(session: Session) -> Iterator[None]:
         session.pipelines -= 1
 
 
+@contextmanager
+def migrating(session: Session, *, checks_keys: bool) -> Iterator[None]:
+    """Return a pipeline in which tables can be rebuilt."""
+    with pipelining(session):
+        assert session.transaction is not None
+        if checks_keys:
+            session.transaction.history.check_keys_at_commit()
+        before, session.is_migrating = session.is_migrating, True
+        try:
+            yield
+        finally:
+            session.is_migrating = before
+
+
 def _savepoint(session: Session, name: str) -> None:
     """Set a savepoint. Outside of a transaction it begins one, as in SQLite."""
     Transaction.drop_refused(session)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pyrqlite._engine.foreign_keys import turn_keys_off
 from pyrqlite._engine.prepare import Rows, prepare
 from pyrqlite._engine.schema import (
     current_schema,
@@ -14,7 +15,7 @@ from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
 from pyrqlite._engine.transaction.rowids import count_up_rowid
 from pyrqlite._engine.transaction.transaction import Status, Transaction
-from pyrqlite._engine.transaction.write import write_in
+from pyrqlite._engine.transaction.write import is_deferrable, write_in
 from pyrqlite._engine.violations import resolve_violation
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import ignores_schema
@@ -84,6 +85,8 @@ def _execute(
     kind = statement.kind
     if kind is StatementKind.EMPTY:
         return Outcome()
+    if transaction.history.deferred and not is_deferrable(session, plan(statement, schema)):
+        transaction.history.deferred.follow(plan(statement, schema))
     is_plain = kind is StatementKind.EXPLAIN or (
         kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
     )
@@ -95,6 +98,7 @@ def _execute(
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
+    yield from turn_keys_off(session, transaction, statement)
     earlier_writes = len(transaction.history.writes)
     write = WritePlan.of(statement, schema)
     try:

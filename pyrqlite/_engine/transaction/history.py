@@ -7,6 +7,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.transaction.deferred_copies import DeferredCopies
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import GivenKeys, OwnKeys
 from pyrqlite._engine.transaction.premises import Premises
@@ -22,6 +23,7 @@ from pyrqlite._engine.transaction.steps import (
 )
 from pyrqlite._engine.transaction.workspace.seeds import Seeds
 from pyrqlite._plan.access import ONLY_SCHEMA, Access
+from pyrqlite._plan.footprint import is_catalog
 from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
@@ -95,6 +97,9 @@ class History:
         self.workspace: Workspace | None = None
         self.seeds = Seeds()
         self._local: dict[Observation, None] = {}  # the observations that it has made
+        self.deferred = DeferredCopies()
+        # Whether all writes run with foreign keys off, and whether the commit then checks all of those.
+        self.has_keys_off = self.checks_keys = False
         self.keys = OwnKeys()
         self.provisional = ProvisionalValues()
         # What `writes` change. The regions keep their order, so that a savepoint is a length.
@@ -140,6 +145,14 @@ class History:
     def changes_schema(self) -> bool:
         """Whether one of `writes` is DDL."""
         return self.last_ddl is not None
+
+    def turn_keys_off(self) -> None:
+        """Let all writes run with foreign keys off, also the earlier ones."""
+        self.has_keys_off = True
+
+    def check_keys_at_commit(self) -> None:
+        """Let the commit fail if any row violates a foreign key."""
+        self.checks_keys = True
 
     # Steps
 
@@ -207,8 +220,9 @@ class History:
 
     @property
     def statements(self) -> list[Observation | Write]:
-        """The steps that use data."""
-        return [step for step in self.steps if not isinstance(step, SavepointStep)]
+        """The steps that use data before the commit."""
+        steps = (step for step in self.steps if not isinstance(step, SavepointStep))
+        return [step for step in steps if not (isinstance(step, Write) and step.is_deferred)]
 
     def note_told(self, rowcount: int) -> None:
         """Note the count that the program is told of the last write."""
@@ -261,6 +275,11 @@ class History:
     def items(self) -> list[Item]:
         """The statements of all writes."""
         return [item for write in self.writes for item in write.items]
+
+    @property
+    def dry_run_items(self) -> list[Item]:
+        """The same for a dry run."""
+        return [item for write in self.writes for item in write.dry_run_items]
 
     @property
     def write_set(self) -> frozenset[Region]:
@@ -316,8 +335,9 @@ class History:
             observation.seal()
         if observation.follows_writes:
             self._followed_writes = len(self.writes)
-            read_sets = (write.access.read_set for write in self.writes)
-            observation.read_before = frozenset[Region]().union(*read_sets)
+            read_sets = (each.access.read_set for each in self.writes if not each.is_deferred)
+            if not all(map(is_catalog, observation.access.tables)):
+                observation.read_before = frozenset[Region]().union(*read_sets)
             observation.is_partial &= not observation.access.wide <= observation.read_before
             observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
         elif self.writes:

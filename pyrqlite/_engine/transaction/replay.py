@@ -61,7 +61,9 @@ def _run(
     is_query: bool = False,
 ) -> Flow[int]:
     """Send steps in one request, compare their results, and return its time."""
-    items: list[Item] = [history.read_set.probe(), *(item for step in steps for item in step.items)]
+    items: list[Item] = [history.read_set.probe()]
+    for step in steps:
+        items += step.dry_run_items if isinstance(step, Write) else step.items
     # The rows of the workspace are fetched before the writes, in the same snapshot.
     workspace = history.workspace if any(each.is_local for each in due) else None
     fetches = [] if workspace is None else workspace.refetch()
@@ -71,7 +73,7 @@ def _run(
         clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
         time = session.database.clock.read(clock)
     else:
-        time, results = yield from dry_run(session, items)
+        time, results = yield from dry_run(session, items, has_keys_off=history.has_keys_off)
     wanted, place = set(due), 1 + len(fetches)
     for step in steps:
         own = results[place : place + len(step.items)]

@@ -37,10 +37,12 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
         return  # ROLLBACK TO would keep the write, and drop the observation
     transaction.check_usable()
     write = history.writes[place]
-    after = [item for each in history.writes[:place] for item in each.items]
+    if write.is_deferred:
+        history.deferred.end()
+    after = [item for each in history.writes[:place] for item in each.dry_run_items]
     lead = [BEGIN_TRIAL, *set_rowid()]
     items = [*lead, *write.items, *END_TRIAL, "SELECT last_insert_rowid()"]
-    found = yield from dry_run(session, [*after, *items])
+    found = yield from dry_run(session, [*after, *items], has_keys_off=history.has_keys_off)
     transaction.check_usable()
     earlier, own = found.results[: len(after)], found.results[len(after) :]
     if error := history.failure_in([*earlier, *own[len(lead) :]]):

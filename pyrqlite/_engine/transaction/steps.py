@@ -229,6 +229,15 @@ class Write:
     may_read_clock: bool = True
     # Where it was the first to store values that the commit replaces.
     provisional: Cells = field(default_factory=dict)
+    # Only the commit runs it: see `deferred_copies.py`.
+    is_deferred: bool = False
+    # It is DDL after such a write, so only the commit finds the rows that violate it.
+    has_missed_rows: bool = False
+
+    @property
+    def dry_run_items(self) -> Sequence[Item]:
+        """What a dry run has in the places of `items`."""
+        return ["SELECT 1"] * len(self.items) if self.is_deferred else self.items
 
     @property
     def changes_schema(self) -> bool:
@@ -278,7 +287,7 @@ class Write:
         error = statement_error(text)
         if error.sqlite_errorname in NODE_ERRORS:
             return error
-        if not self.is_observed:
+        if not self.is_observed or self.has_missed_rows:
             if any(raised_resolutions(text, trigger_definitions(each)) for each in schemas):
                 error = trigger_error(text)
             error.args = (f"{error} (in a pipeline: {self.statement})",)

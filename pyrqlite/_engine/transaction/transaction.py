@@ -363,9 +363,11 @@ class Transaction:
         If one of those fails now, or has another result than it had, this aborts and raises.
         """
         self.dry_runs.add(self.history.writes)
-        earlier = self.history.items
+        earlier = self.history.dry_run_items
         probes = self.probes()
-        found = yield from dry_run(self._session, [*probes, *earlier, *items])
+        found = yield from dry_run(
+            self._session, [*probes, *earlier, *items], has_keys_off=self.history.has_keys_off
+        )
         self.confirm(found.results[: len(probes)], found.time)
         found = found._replace(results=found.results[len(probes) :])
         self.check_usable()
@@ -405,5 +407,7 @@ class Transaction:
                 workspace = self.workspace(self.history.schema)
                 self.schema = yield from self.abort_on_conflict(workspace.own_schema())
         if self.schema is None:
-            self.schema = yield from schema_after(self._session, self.history.items)
+            self.schema = yield from schema_after(
+                self._session, self.history.dry_run_items, has_keys_off=self.history.has_keys_off
+            )
         return self.schema

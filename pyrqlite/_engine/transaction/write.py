@@ -16,7 +16,7 @@ from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import define_locally, write_locally
-from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.returning import makes_key
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Result, item
@@ -63,6 +63,16 @@ def write_in(
     return outcome
 
 
+def is_deferrable(session: Session, plan: Plan) -> bool:
+    """Return whether a statement copies rows in a migration, so that dry runs may leave it out."""
+    return (
+        session.is_migrating
+        and isinstance(plan, WritePlan)
+        and plan.copies_rows
+        and plan.access.wide.has_known_tables
+    )
+
+
 def _attempt(
     session: Session,
     transaction: Transaction,
@@ -89,6 +99,11 @@ def _attempt(
         steady_table=original.steady_table if options.freeze else None,
         changed=keyed.plan.changed_columns,
     )
+    write.has_missed_rows = write.changes_schema and bool(transaction.history.deferred)
+    if is_deferrable(session, original):
+        transaction.history.deferred.add(write)
+        if transaction.history.changes_schema:
+            write.find_access = lambda _: write.access  # the server's schemas lack its tables
     if write.is_observed:
         try:
             if write.is_dml:

@@ -164,7 +164,13 @@ class Sandbox:
         self._lasting_hooks = len(self._definitions.hooked)
         self._held, self._loaded, self._shapes, self._savepoints = {}, {}, {}, []
         self._stale = self._incomplete
+        self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
         self._sqlite.execute("BEGIN")
+
+    def enforce_foreign_keys(self, is_on: bool) -> None:
+        """Turn foreign keys on or off until the next `reset`."""
+        self._enforces_foreign_keys = is_on
+        self._sqlite.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(is_on))
 
     # DDL
 

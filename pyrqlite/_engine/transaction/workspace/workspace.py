@@ -298,6 +298,8 @@ class Workspace:
                 self._sandbox = take_sandbox(self.schema, self._encoding)
             if self._applied is None:
                 self._rewind()
+            if self._history.has_keys_off:
+                self._sandbox.enforce_foreign_keys(False)
             assert self._applied is not None
             if (place := self._applied) == len(self._journal):
                 return

@@ -1,0 +1,78 @@
+"""A transaction with foreign keys off, on a server that enforces them.
+
+SQLite changes that setting only between transactions, and all clients write through one connection of each node. So
+the same entry of the Raft log has to turn it on again, also after an error. rqlite's own transactions end at an
+error. These requests have their own BEGIN instead, and the server tries every item of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite.errors import InternalError
+
+# An item may have several statements, and ends at the first that fails.
+_FAIL = "SELECT json_extract('{}', 'PRAGMA foreign_keys has failed')"
+_ASSERT_OFF = f"{_FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
+# It does nothing. rqlite runs all statements of an item only if the first is a write; and it compiles the first on
+# a connection for reads, where a PRAGMA would take effect. Its rewriter gives up at the empty statement.
+_AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
+# A node may replay the entry after a start without -fk. There this view notes that they have to stay off.
+_WERE_OFF = "_pyrqlite_keys_were_off"
+_OFF = (
+    f"{_AS_WRITE}; {_ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
+    f"{_AS_WRITE}; PRAGMA foreign_keys = OFF",
+)
+_END = (
+    "ROLLBACK",
+    f"{_AS_WRITE}; {_FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
+    f"DROP VIEW IF EXISTS {_WERE_OFF}",
+)
+# Each item needs the savepoint that the one before has set as its last step. So nothing runs after an error.
+_IF_OK, _OK = "RELEASE _pyrqlite_ok", "SAVEPOINT _pyrqlite_ok"
+
+
+def write_request(items: Sequence[Item]) -> list[Item]:
+    """Return the request that applies all statements or none. They return no rows."""
+    begin = f"BEGIN IMMEDIATE; {_ASSERT_OFF}; {_OK}"
+    return [*_OFF, begin, *map(_chained, items), f"{_IF_OK}; COMMIT", *_END]
+
+
+def _chained(item: Item) -> Item:
+    if not isinstance(item, str):
+        return [_chained(item[0]), *item[1:]]
+    end_of_comment = "\n" if "--" in item else ""
+    return f"{_IF_OK}; {item}{end_of_comment}; {_OK}"
+
+
+def write_answer(answer: Answer) -> Answer:
+    """Return what one of rqlite's transactions would have answered in place of a `write_request`."""
+    begin, *results, commit = answer.results[len(_OFF) : -len(_END)]
+    if begin.error is not None:
+        return Answer([begin])
+    return Answer(_until_error([*results[:-1], _first_failed(results[-1], commit)]))
+
+
+def dry_run_request(items: Sequence[Item]) -> list[Item]:
+    """Return the request that runs statements and rolls them back. They may return rows."""
+    # An error may end the transaction. Then the next BEGIN succeeds, so no statement is ever outside of one.
+    inside = [each for item in items for each in ("BEGIN", item)]
+    return [*_OFF, _ASSERT_OFF, *inside, *_END]
+
+
+def dry_run_answer(answer: Answer) -> Answer:
+    """Return what one of rqlite's transactions would have answered in place of a `dry_run_request`."""
+    is_off, *results = answer.results[len(_OFF) : -len(_END)]
+    if is_off.error is not None:
+        raise InternalError(f"the server has not turned foreign keys off: {is_off.error}")
+    return Answer(_until_error(results[1::2]))
+
+
+def _first_failed(result: Result, later: Result) -> Result:
+    return later if result.error is None and later.error is not None else result
+
+
+def _until_error(results: list[Result]) -> list[Result]:
+    ends = (count for count, each in enumerate(results, 1) if each.error is not None)
+    return results[: next(ends, None)]

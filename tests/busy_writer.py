@@ -1,0 +1,61 @@
+"""Another client that inserts a row before each request of the test."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite._cluster.send import send_request
+from pyrqlite._transport.io import Request
+
+
+@dataclass
+class Traffic:
+    """The number of the writer's rows, and the statements that the test has sent."""
+
+    inserts: int = 0
+    statements: list[str] = field(default_factory=list)
+
+    def count(self, text: str) -> int:
+        return sum(text in each for each in self.statements)
+
+
+@contextmanager
+def busy_writer(
+    monkeypatch: pytest.MonkeyPatch, url: str, insert: str, autocommit: bool
+) -> Iterator[Traffic]:
+    """Run `insert`, with a new text as its parameter, before each request of this thread."""
+    traffic, own = Traffic(), threading.current_thread()
+
+    def write() -> None:
+        # Under another name of the host it shares no schema with the test, like another process.
+        other = url.replace("127.0.0.1", "localhost")
+        with closing(pyrqlite.connect(other, autocommit=autocommit)) as connection:
+            for is_last in (False, True):
+                try:
+                    connection.execute(insert, [f"row {traffic.inserts}"])
+                    connection.commit()
+                    break
+                except pyrqlite.SerializationError:  # its schema was old
+                    assert not is_last
+        traffic.inserts += 1
+
+    def send(cluster: Any, request: Request) -> Any:
+        if threading.current_thread() is own:
+            items = json.loads(request.body or b"[]")
+            traffic.statements += [each if isinstance(each, str) else each[0] for each in items]
+            pool.submit(write).result()
+        return send_request(cluster, request)
+
+    with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
+        patch.setattr("pyrqlite._engine.session.send_request", send)
+        yield traffic
+    assert traffic.inserts
