@@ -245,7 +245,7 @@ class DatabaseWrapper(SQLiteWrapper):
     # Foreign keys. Django declares them as deferred, so the server checks them at the commit.
 
     def disable_constraint_checking(self) -> bool:
-        """Return False: the server's checks cannot be turned off."""
+        """Return False: the checks stay on, and wait for the commit."""
         return False
 
     def enable_constraint_checking(self) -> None:

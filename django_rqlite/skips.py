@@ -66,7 +66,7 @@ _ALWAYS = {
         "backends.sqlite.tests.TestTransactionMode.test_invalid_transaction_mode",
         *_ABOUT_SQLITE3,
     },
-    "Foreign keys cannot be turned off, and the schema editor does not need it.": {
+    "The backend leaves foreign keys on, and the schema editor works with that.": {
         "backends.sqlite.tests.SchemaTests.test_constraint_checks_disabled_atomic_allowed",
         "backends.sqlite.tests.SchemaTests.test_disable_constraint_checking_failure_disallowed",
     },

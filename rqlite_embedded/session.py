@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from math import inf
 from time import perf_counter
 from typing import Any
@@ -102,6 +103,17 @@ class Session:
         self.limit()
         if self.connection.in_transaction:
             self.connection.execute("ROLLBACK")
+
+    @contextmanager
+    def keeping_foreign_keys(self) -> Iterator[None]:
+        """Return a block for a request. If that is cut short, it may not have turned foreign keys on again."""
+        before, is_complete = self.connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, -1), False
+        try:
+            yield
+            is_complete = not (self._is_stopped or self._is_late())
+        finally:
+            if not is_complete:
+                self.connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, before)
 
     # Time limits
 

@@ -12,7 +12,7 @@ import logging
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import groupby
 from queue import Empty, SimpleQueue
 from time import monotonic
@@ -200,7 +200,8 @@ class Writer:
 
     def _run_alone(self, job: Job) -> None:
         try:
-            job.run(self._session, ALONE)
+            with nullcontext() if job.shareable else self._session.keeping_foreign_keys():
+                job.run(self._session, ALONE)
         except Exception:
             logger.exception("write failed")
             job.results, job.error = [], "internal error"

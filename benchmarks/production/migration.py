@@ -36,7 +36,7 @@ def _write(url: str, number: int, inserted: Any, stop: Any) -> None:
         began = time.monotonic()
         for done in count(1):
             if number % 2:
-                connection.run_transaction(insert)
+                pyrqlite.run_transaction(connection, insert)
             else:
                 insert(connection)
             inserted[number] = done

@@ -8,10 +8,12 @@ from contextlib import closing
 from typing import Any
 
 import pytest
+import requests
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
 from pyrqlite._protocol.without_foreign_keys import write_request
+from rqlite_embedded import EmbeddedServer, Options
 from tests.rqlited import NodeOptions
 from tests.servers import NodeFactory
 
@@ -154,6 +156,20 @@ def test_a_server_without_fk_keeps_them_off() -> None:
         assert answer(
             node, "SELECT name, foreign_keys FROM sqlite_schema, pragma_foreign_keys"
         ) == [("t", 0)]
+
+
+def test_the_embedded_server_turns_them_on_after_a_timeout() -> None:
+    endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
+    with (
+        EmbeddedServer(None, options=Options(fk=True)) as server,
+        closing(pyrqlite.connect(server.url, autocommit=True)) as connection,
+    ):
+        connection.executescript(FAMILY)
+        requests.post(
+            f"{server.url}/db/execute?db_timeout=100ms", json=write_request([endless]), timeout=30
+        )
+        with pytest.raises(IntegrityError):
+            connection.execute("INSERT INTO child VALUES (99)")
 
 
 def test_they_are_off_by_default_in_sqlite3() -> None:
