@@ -112,6 +112,8 @@ def _with_body(response: Response, request: Request) -> Response:
 
 def _forwarded(request: Request) -> Request:
     """Return the request for a node that passes it on to the leader."""
+    if not request.wants_redirect or "queue" in request.parameters:
+        return request._replace(wants_redirect=False)  # here `timeout` has another meaning
     # After its own time-out, 30 s by default, rqlite 10 sends a slow write to the leader a second time.
     parameters = {"timeout": "24h", **request.parameters}
     return request._replace(wants_redirect=False, parameters=parameters)

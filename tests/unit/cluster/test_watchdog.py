@@ -189,6 +189,13 @@ def test_step_down_behind_a_proxy_spares_a_slow_write(network: Network) -> None:
     assert len(play(network, send_request(cluster, WRITE), network.slow)[1].sent) == 1
 
 
+def test_forwarded_queued_write_keeps_the_time_of_its_wait(network: Network) -> None:
+    cluster = network.begin("lb")
+    cluster.nodes.set_proxy(cluster.nodes.seeds[0], None)
+    _, nodes = play(network, send_request(cluster, WRITE._replace(parameters={"queue": True})), OK)
+    assert nodes.sent[0].request.target == "/db/execute?queue"
+
+
 def test_requests_share_their_heartbeats(network: Network) -> None:
     cluster = network.begin("a,b,c")
     for _ in range(100):
