@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -10,7 +10,7 @@ from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.deferred_copies import DeferredCopies
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.own_keys import GivenKeys, OwnKeys
-from pyrqlite._engine.transaction.premises import Premises
+from pyrqlite._engine.transaction.premises import Premise, Premises
 from pyrqlite._engine.transaction.provisional import ProvisionalValues
 from pyrqlite._engine.transaction.read_set import ReadSet
 from pyrqlite._engine.transaction.steps import (
@@ -187,6 +187,10 @@ class History:
         if self.workspace is not None and not write.is_local:
             self.workspace.follow(write)
 
+    def defer(self, write: Write) -> None:
+        """Leave the next write out of dry runs."""
+        self.deferred.add(write)
+
     def shows_volatile(self, access: Access) -> bool:
         """Return whether a statement after the writes may see values that differ in each run."""
         if EVERYTHING in self._volatile_tables or not access.has_known_tables:
@@ -346,6 +350,10 @@ class History:
         self.observations.append(observation)
         self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
         self._index_reads(observation)
+
+    def assume(self, premise: Premise, regions: Set[Region], time: int) -> None:
+        """Note what the success of an INSERT rests on, as of this time."""
+        self.premises.add(premise, regions, time)
 
     def attach(self, workspace: Workspace | None) -> None:
         """Let a workspace follow the savepoints and writes from now on; None closes it."""

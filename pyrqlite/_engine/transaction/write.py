@@ -101,7 +101,7 @@ def _attempt(
     )
     write.has_missed_rows = write.changes_schema and bool(transaction.history.deferred)
     if is_deferrable(session, original):
-        transaction.history.deferred.add(write)
+        transaction.history.defer(write)
         if transaction.history.changes_schema:
             write.find_access = lambda _: write.access  # the server's schemas lack its tables
     if write.is_observed:

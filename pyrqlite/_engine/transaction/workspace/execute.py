@@ -100,7 +100,7 @@ def write_locally(
     if keyed.keys and plan.target and plan.target.name in transaction.history.keys.taken:
         cover, regions = cover_of_keys(plan.target, keyed.keys)
         premise = Premise(cover, has_rows=False, statement=write.statement)
-        transaction.history.premises.add(premise, regions, session.database.clock.latest)
+        transaction.history.assume(premise, regions, session.database.clock.latest)
     write.find_access = _find_access(workspace, prepared, write.access)
     write.is_local = write.is_ordinary = True
     transaction.add(write)
