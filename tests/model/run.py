@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing
 from unittest import mock
 
 import pyrqlite
+from pyrqlite._engine.database import forget_clusters
 from tests.model.client import Client
 from tests.model.model import Model
 from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
@@ -25,7 +26,9 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
     with warnings.catch_warnings(), ExitStack() as stack:
         warnings.simplefilter("ignore", pyrqlite.errors.DeterminismWarning)
         warnings.simplefilter("error", pyrqlite.RowcountWarning)
-        # The only look inside. A slow commit repeats its reads, so the load of the machine would hide faults.
+        # Each program stands for a new process, which does not know the schema of the program before.
+        forget_clusters()
+        # A slow commit repeats its reads, so the load of the machine would hide faults.
         unchecked = "pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS"
         stack.enter_context(mock.patch(unchecked, 0 if program.is_slow else math.inf))
         run = Run(program, urls, counts, stack)
