@@ -322,3 +322,15 @@ def test_a_trigger_that_comes_meanwhile_is_a_conflict(one: Connection, other: Co
     one.execute("INSERT INTO t(id) VALUES (2)")
     one.commit()
     assert query(other, "SELECT * FROM plain") == [(1, 1)]
+
+
+def test_names_of_columns_follow_own_definitions(one: Connection) -> None:
+    def names_after_a_write() -> tuple[str, ...]:
+        one.execute("REPLACE INTO t (id, a) VALUES (1, 1)")
+        return one.execute("SELECT * FROM t WHERE id = 1").column_names
+
+    assert names_after_a_write() == ("id", "a", "b")
+    one.execute("ALTER TABLE t ADD COLUMN added")
+    assert names_after_a_write() == ("id", "a", "b", "added")
+    one.rollback()
+    assert names_after_a_write() == ("id", "a", "b")

@@ -6,12 +6,12 @@ transaction's writes. A statement that looks only at such covers has the server'
 
 from __future__ import annotations
 
+import itertools
 import weakref
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import product
 from math import prod
 from typing import Any, NamedTuple
 
@@ -35,6 +35,7 @@ _MOST_COVERS = 2000
 _MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
 _ROWS_AT_ONCE = 1000  # that are loaded
 _NO_ROWID = -(2**63)
+_numbers = itertools.count()
 
 # The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
 ClockReadings = dict[tuple[Value, ...], Value]
@@ -85,6 +86,8 @@ class _Definitions:
         self.hooks = hooks.Hooks(schema, self.layouts.__getitem__)
         # The tables that are prepared for writes, in order, with the DDL for it.
         self.hooked: dict[str, list[str]] = {}
+        # Before each statement. After DDL, one from apsw's cache would describe its old columns.
+        self.prefix = f"/* {next(_numbers)} */"
 
 
 class _Savepoint(NamedTuple):
@@ -265,6 +268,7 @@ class Sandbox:
 
     def _execute(self, attempt: Attempt, rows: Sequence[Row]) -> None:
         cursor, plan = self._sqlite.cursor(), attempt.plan
+        text = self._definitions.prefix + plan.text
         if len(rows) == 1:
             cursor.exec_trace = partial(_describe, attempt)
         self._attempt = attempt
@@ -274,7 +278,7 @@ class Sandbox:
                 if attempt.count and plan.has_links:
                     self._look(attempt, plan.scans, values, attempt.read)
                 try:
-                    attempt.rows += cursor.execute(plan.text, tuple(values))
+                    attempt.rows += cursor.execute(text, tuple(values))
                 except apsw.ConstraintError as error:
                     # For the hooks, STRICT is checked early: also in a row that the server would skip.
                     if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:
@@ -418,7 +422,7 @@ class Sandbox:
             choices.append([value for value in dict.fromkeys(found) if value is not None])
         if prod(map(len, choices)) > _MOST_COVERS:
             return [Cover(scan.layout.name)]
-        return [Cover(scan.layout.name, columns, each) for each in product(*choices)]
+        return [Cover(scan.layout.name, columns, each) for each in itertools.product(*choices)]
 
     def _added_columns(self, layout: Layout) -> list[str]:
         """Return the columns that the server does not have yet. No fetch can name them."""
