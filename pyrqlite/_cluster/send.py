@@ -139,6 +139,7 @@ class _Failover:
         self._broken: list[Node] = []  # once for each connection that failed
         self._timed_out: list[Node] = []
         self._stalls = 0
+        self._gateway_errors = 0
         self._redirects = 0
         self._response: Response | None = None  # the last one that did not end the call
         self._probe: Probe | None = None  # the last search for the leader
@@ -211,6 +212,11 @@ class _Failover:
         self._cluster.failed_at = time.perf_counter()
         self._response = origin
         self._may_wait |= action is Action.WAIT
+        if failure is Failure.GATEWAY and self._nodes.known == [node]:
+            # A load balancer ends the requests of a node that it removes. It has other nodes.
+            self._gateway_errors += 1
+            if self._gateway_errors == 1:
+                return node
         return self._another()
 
     def _same_address(self, node: Node, error: NodeUnresponsive) -> Node:
@@ -285,7 +291,8 @@ class _Failover:
                 return probe.leader
             if probe.followers:
                 return probe.followers[0]
-            if self._stalls and not probe.alive:
+            # At a load balancer, the search may only have met the node that is frozen.
+            if self._stalls and not probe.alive and len(nodes.known) > 1:
                 raise self._error()  # each of the others would take as long
             if not probe.statuses:
                 break

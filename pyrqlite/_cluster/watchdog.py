@@ -220,8 +220,8 @@ class Watchdog:
         if not (yield from health.leader_check.run(lambda: self._check_leader(2, _FAN_OUT))):
             return False
         is_missing = not health.leaders_since(since) <= health.leaders_since(began - SECONDS)
-        # The first request of a process has no leader to compare with. A single node has only one name.
-        is_unknown = not (self._served_at or self._is_retry) and len(health.names) > 1
+        # The first request of a process has no leader to compare with. Old servers name none.
+        is_unknown = not (self._served_at or self._is_retry) and bool(health.names)
         is_suspect = is_missing or (is_unknown and self._kind.repeatable)
         self._missed_leader = self._missed_leader + 1 if is_suspect else 0
         if self._missed_leader < 2 or not self._may_give_up():

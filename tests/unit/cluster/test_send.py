@@ -320,7 +320,9 @@ class TestStatuses:
 
     @pytest.mark.parametrize("status", [502, 503, 504])
     def test_gateways_and_reads(self, status: int) -> None:
-        assert type(failure_of(Nodes(Reply(status, b"")), READ)) is OperationalError
+        """The only address may be a load balancer's, so it is asked once more."""
+        assert Nodes(Reply(status, b""), OK).play(send_request(cluster(), READ)).status == 200
+        assert type(failure_of(Nodes(*[Reply(status, b"")] * 2), READ)) is OperationalError
 
     def test_infinity_in_the_answer_to_a_write(self) -> None:
         body = b"json: error calling MarshalJSON for type: json: unsupported value: +Inf"

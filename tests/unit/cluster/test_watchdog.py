@@ -169,11 +169,29 @@ def test_proxy_that_swallows_each_attempt(network: Network) -> None:
     assert network.now - START < 10
 
 
-def test_first_read_of_a_process_behind_a_proxy(network: Network) -> None:
-    network.begin("lb")
+@any_user
+@pytest.mark.parametrize("rotation", ["bc", "b", "c"])
+def test_first_read_of_a_process_behind_a_proxy(
+    network: Network, mute: bool, rotation: str
+) -> None:
+    """A follower goes on waiting for its old leader, even if it is elected itself."""
+    network.begin("lb", mute)
+    network.elect(is_frozen=True)
+    network.rotation = rotation
+    expect_end(network, made("lb", discovery=False), READ, OK)
+
+
+def test_search_that_meets_the_frozen_node_behind_a_proxy(network: Network) -> None:
+    cluster = network.begin("lb")
     network.elect(is_frozen=True)
     network.rotation = "bc"
-    expect_end(network, made("lb", discovery=False), READ, OK)
+
+    def no_leader_yet(node: Node, request: Request) -> Reply:
+        network.rotation = "a"
+        return Reply(503, b"leader not found")
+
+    cluster.nodes.set_leader(cluster.nodes.seeds[0])
+    expect_end(network, cluster, READ, no_leader_yet, OK)
 
 
 def test_slow_read_begins_again_only_once(network: Network) -> None:
