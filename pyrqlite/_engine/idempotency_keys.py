@@ -8,6 +8,9 @@ its process has last heard of. When a generation expires, its rows are deleted a
 So a request is never applied twice, however late it is. Clocks only decide when a generation ends: at worst a wrong
 one makes an outcome unknown.
 
+A copy of the database without the driver's tables has the writes, but not their keys. So the high bits of the first
+generation are a random *epoch*, and keys of other epochs are refused too.
+
 All nodes decide alike, even if a trigger has refused a write on some: the next number is larger on all of them, and
 generations change only in requests that have no statement of the user.
 """
@@ -29,16 +32,28 @@ KEPT_GENERATIONS = 12
 # This ends a generation that a clock from the future has begun.
 MOST_RENEWALS = 10_000
 
-_LAST_EXPIRED = f"coalesce((SELECT number FROM {GENERATION}), 0) - {KEPT_GENERATIONS}"
+# The low bits of a generation count. That is enough for 300 years.
+_COUNT_BITS = 24
+_EPOCH_BITS = 28
+
+_CURRENT = f"(SELECT number FROM {GENERATION})"
+_LAST_EXPIRED = f"{_CURRENT} - {KEPT_GENERATIONS}"
 # The parameters are the slot, the sequence number and the generation.
+_IS_OF_EPOCH = f"?3 >> {_COUNT_BITS} = {_CURRENT} >> {_COUNT_BITS}"
 _IS_UNUSED = f"?2 > coalesce((SELECT sequence FROM {IDEMPOTENCY_KEYS} WHERE slot = ?1), 0) AND ?3 > {_LAST_EXPIRED}"
 # Unlike an upsert, REPLACE always sets last_insert_rowid(). That of an earlier write is lost when a node restarts.
-_USE = f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES (?1, iif({_IS_UNUSED}, ?2, NULL), ?3, '[-1,null]')"
+_USE = one_line(f"""
+    REPLACE INTO {IDEMPOTENCY_KEYS}
+    VALUES (?1, iif({_IS_OF_EPOCH}, ?3, NULL), iif({_IS_UNUSED}, ?2, NULL), '[-1,null]')
+""")
+OTHER_EPOCH = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.generation"
 REFUSED = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"
-_INVALIDATE = f"REPLACE INTO {IDEMPOTENCY_KEYS} SELECT ?1, ?2, ?3, NULL WHERE {_IS_UNUSED}"
+_INVALIDATE = (
+    f"REPLACE INTO {IDEMPOTENCY_KEYS} SELECT ?1, ?3, ?2, NULL WHERE {_IS_OF_EPOCH} AND {_IS_UNUSED}"
+)
 _READ_COUNTS = f"SELECT counts FROM {IDEMPOTENCY_KEYS} WHERE slot = ? AND sequence = ?"
 _FIRST_GENERATION = (
-    f"INSERT INTO {GENERATION} SELECT 1, ?, 0 WHERE NOT EXISTS (SELECT 1 FROM {GENERATION})"
+    f"INSERT INTO {GENERATION} SELECT ?, ?, 0 WHERE NOT EXISTS (SELECT 1 FROM {GENERATION})"
 )
 _NEXT_GENERATION = one_line(f"""
     UPDATE {GENERATION} SET number = number + 1, began = ?1, renewals = 0
@@ -56,8 +71,13 @@ def renewal() -> list[Item]:
 
     The rowid in the last result is the current generation. So a user who may not read learns it too.
     """
-    now = int(time.time())
-    return [[_FIRST_GENERATION, now], [_NEXT_GENERATION, now], _DELETE_EXPIRED, _COUNT_RENEWAL]
+    now, first = int(time.time()), _random_bits(_EPOCH_BITS) << _COUNT_BITS | 1
+    return [
+        [_FIRST_GENERATION, first, now],
+        [_NEXT_GENERATION, now],
+        _DELETE_EXPIRED,
+        _COUNT_RENEWAL,
+    ]
 
 
 @dataclass(eq=False, slots=True)
@@ -71,7 +91,10 @@ class IdempotencyKey:
     is_applied: bool | None = None
 
     def use(self) -> Item:
-        """Return the statement that stores this key. It fails with REFUSED if the key is used up or has expired."""
+        """Return the statement that stores this key.
+
+        It fails with OTHER_EPOCH, or with REFUSED if the key is used up or has expired.
+        """
         return [_USE, self.slot, self.sequence, self.generation]
 
     def store_counts(self, makes_rowid: bool) -> Item:
@@ -122,11 +145,14 @@ class IdempotencyKeys:
     def take(self) -> IdempotencyKey:
         """Return a new key. If its outcome stays unknown, its slot is never used again."""
         with self._lock:
-            last = self._free.pop() if self._free else IdempotencyKey(_random_bits(63), 0, 0)
+            generation = self.generation
+            last = self._free.pop() if self._free else None
+        if last is None or last.generation >> _COUNT_BITS != generation >> _COUNT_BITS:
+            last = IdempotencyKey(_random_bits(63), 0, generation)
         # With steps of one, two copies of a virtual machine would take each other's writes for their own.
         sequence = last.sequence + 1 + _random_bits(24)
         # A row must not expire before the earlier keys of its slot.
-        return IdempotencyKey(last.slot, sequence, max(last.generation, self.generation))
+        return IdempotencyKey(last.slot, sequence, max(last.generation, generation))
 
     def release(self, key: IdempotencyKey, *, is_applied: bool) -> None:
         """Note the outcome of a write, and free its slot."""

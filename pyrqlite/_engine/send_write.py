@@ -29,7 +29,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import Retries
-from pyrqlite._engine.idempotency_keys import REFUSED, IdempotencyKey, renewal
+from pyrqlite._engine.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._engine.session import (
     PendingWrite,
     Session,
@@ -223,9 +223,9 @@ class _HeldError(Exception):
 
 
 class _MissingTableError(Exception):
-    """A table of the driver is missing, or has other columns: nothing was applied."""
+    """A table of the driver is missing, has other columns, or was made anew: nothing was applied."""
 
-    def __init__(self, error: ProgrammingError) -> None:
+    def __init__(self, error: Error) -> None:
         super().__init__(str(error))
         self.error = error
 
@@ -414,6 +414,8 @@ class IdempotentWrite:
             if is_refused:
                 raise self._unknown(OperationalError("the database was replaced meanwhile"))
         self._keys.release(key, is_applied=error is None)
+        if error is not None and OTHER_EPOCH in (answer.results[0].error or ""):
+            raise _MissingTableError(OperationalError("the database was replaced: write again"))
         try:
             return _own_results(self._session, request, answer, len(lead))
         except _MissingTableError as missing:
@@ -466,7 +468,8 @@ class IdempotentWrite:
             raise self._unknown(error) from error
         if not answer.results[-1].values:
             self._keys.expire()
-            raise self._unknown(OperationalError("its idempotency key has expired"))
+            gone = "its idempotency key has expired, or the database was replaced"
+            raise self._unknown(OperationalError(gone))
         text = answer.results[-1].values[0][0]
         return None if text is None else _Counts.read(text)
 

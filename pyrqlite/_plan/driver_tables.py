@@ -20,7 +20,9 @@ CREATE = {
     # The transactions that have a lock or wait for one.
     QUEUE: "(ticket INTEGER PRIMARY KEY, name TEXT NOT NULL, holder TEXT NOT NULL)",
     # The last idempotency key of each writer, and the counts of its write.
-    IDEMPOTENCY_KEYS: "(slot INTEGER PRIMARY KEY, sequence INTEGER NOT NULL, generation INTEGER, counts TEXT)",
+    IDEMPOTENCY_KEYS: (
+        "(slot INTEGER PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, counts TEXT)"
+    ),
     # One row, by which these keys expire. `began` is in seconds since 1970.
     GENERATION: "(number INTEGER PRIMARY KEY, began INTEGER, renewals INTEGER)",
     # Always empty. A request inserts a row and deletes it, to set last_insert_rowid().

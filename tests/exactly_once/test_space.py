@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import time
 from collections.abc import Iterator
@@ -22,7 +23,16 @@ from pyrqlite._engine.idempotency_keys import (
 )
 from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS
 from tests.counts.meter import measure
-from tests.exactly_once.proxy import APPLY, Act, Proxy, around, drop_answer, drop_request, forward
+from tests.exactly_once.proxy import (
+    APPLY,
+    Act,
+    Proxy,
+    around,
+    drop_answer,
+    drop_request,
+    forward,
+)
+from tests.plain_http import send_once
 from tests.servers import RunningServer
 
 MONTH = 30 * 86400
@@ -49,6 +59,12 @@ class Counter:
             forget_clusters()
             self.now += seconds_between
             self.add()
+
+    def move_out_and_in(self) -> None:
+        """Leave the data without the driver's tables, as a plain file has it. Another process then writes."""
+        drops = [f"DROP TABLE {table}" for table in (IDEMPOTENCY_KEYS, GENERATION)]
+        send_once(self.url, "POST", "/db/execute", json.dumps(drops).encode())
+        self.add(f"{self.url}?connect_timeout=6")
 
     def value(self) -> int:
         return int(self.run("SELECT n FROM t"))
@@ -144,3 +160,24 @@ def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied
             counter.add(proxy.url)
         counter.add(proxy.url)
     assert counter.value() == applied + KEPT_GENERATIONS + 1
+
+
+def test_a_late_request_meets_a_copy_without_the_keys(counter: Counter) -> None:
+    with Proxy(counter.url) as proxy:
+        counter.add(proxy.url)
+        counter.move_out_and_in()
+        for message in proxy.seen:
+            proxy.forward(message)
+        assert counter.value() == 2
+        # The process still has a key of the old database, and needs no error to get a new one.
+        for _ in range(2):
+            counter.add(proxy.url)
+    assert (counter.value(), counter.keys()) == (4, 2)
+
+
+def test_a_retry_meets_a_copy_without_the_keys(counter: Counter) -> None:
+    with Proxy(counter.url, {APPLY: [around(bool, drop_answer, counter.move_out_and_in)]}) as proxy:
+        with pytest.raises(pyrqlite.OutcomeUnknownError, match="replaced"):
+            counter.add(proxy.url)
+        counter.add(proxy.url)
+    assert counter.value() == 3
