@@ -42,7 +42,6 @@ _PAUSE = 0.01
 # How far a node's last write may be behind that of another node, and how long a node gets to catch up.
 _LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
 _STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
-_ANONYMOUS_STATUS = _STATUS._replace(is_anonymous=True)
 _NODES = Request(
     "GET",
     "/nodes",
@@ -281,10 +280,12 @@ def _seconds(duration: object) -> float:
     return sum(float(number) * _UNITS[unit] for number, unit in parts)
 
 
-def find_leader(cluster: Cluster) -> Flow[Probe]:
+def find_leader(cluster: Cluster, *, has_own_sockets: bool = False) -> Flow[Probe]:
     """Search for the leader among the known nodes. Threads share one search."""
     probe = yield from cluster.search.run(
-        lambda: probe_leader(cluster, cluster.nodes.known, complete=False)
+        lambda: probe_leader(
+            cluster, cluster.nodes.known, complete=False, has_own_sockets=has_own_sockets
+        )
     )
     if probe is None:
         return Probe()
@@ -293,10 +294,12 @@ def find_leader(cluster: Cluster) -> Flow[Probe]:
     return probe
 
 
-def probe_leader(cluster: Cluster, asked: Sequence[Node], *, complete: bool = True) -> Flow[Probe]:
+def probe_leader(
+    cluster: Cluster, asked: Sequence[Node], *, complete: bool = True, has_own_sockets: bool = False
+) -> Flow[Probe]:
     """Ask these nodes who leads, and remember it."""
     asked = asked[:MOST_ASKED]
-    probe = yield from _probe(cluster, asked, complete=complete)
+    probe = yield from _probe(cluster, asked, complete=complete, has_own_sockets=has_own_sockets)
     if probe.denied and not probe.statuses:
         probe = yield from _probe_by_read(cluster, asked, probe.denied)
     if probe.leader is not None:
@@ -337,7 +340,12 @@ def identify(
 
 
 def _probe(
-    cluster: Cluster, asked: Sequence[Node], *, complete: bool, anonymous: Collection[Node] = ()
+    cluster: Cluster,
+    asked: Sequence[Node],
+    *,
+    complete: bool,
+    anonymous: Collection[Node] = (),
+    has_own_sockets: bool = False,
 ) -> Flow[Probe]:
     """Ask these nodes for their status, and note which of them answer, and how fast.
 
@@ -349,8 +357,9 @@ def _probe(
     ] or asked
     probe = Probe(asked, awaited, nodes.lost_at or 0.0)
     enough = probe.is_complete if complete else probe.has_leader
+    status = _STATUS._replace(has_own_socket=has_own_sockets)
     results: list[SendResult] = yield SendAll(
-        [Send(node, _ANONYMOUS_STATUS if node in anonymous else _STATUS) for node in asked],
+        [Send(node, status._replace(is_anonymous=node in anonymous)) for node in asked],
         SECONDS,
         enough,
     )

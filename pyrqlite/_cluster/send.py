@@ -23,6 +23,7 @@ from pyrqlite._protocol.spool import Spool
 from pyrqlite._transport.io import (
     DeadlineExceeded,
     Flow,
+    HandshakeCut,
     NodeSkipped,
     NodeUnresponsive,
     Request,
@@ -139,7 +140,7 @@ class _Failover:
         self._broken: list[Node] = []  # once for each connection that failed
         self._timed_out: list[Node] = []
         self._stalls = 0
-        self._gateway_errors = 0
+        self._cuts = 0
         self._redirects = 0
         self._response: Response | None = None  # the last one that did not end the call
         self._probe: Probe | None = None  # the last search for the leader
@@ -192,14 +193,7 @@ class _Failover:
             self._note_broken(node, origin)
             if action is not Action.ELSEWHERE:
                 raise self._with_attempts(unknown_outcome(node, cause)) from origin
-            if len(self._timed_out) > 1:
-                # One node may hang. If two need too long, the request does: the next one would, too.
-                raise self._timeout_error() from origin
-            if isinstance(origin, NodeUnresponsive) and self._nodes.known == [node]:
-                return self._same_address(node, origin)
-            # A connection that broke may have been an old one: the node gets a second chance.
-            is_old = origin.sent and not origin.timed_out and self._asked(node) == 1
-            return self._another() or (node if is_old and not self._is_searching else None)
+            return self._after_no_response(node, origin)
         self._nodes.mark_alive(node)
         if failure in (Failure.LEADERLESS, Failure.TRANSFER, Failure.DISTURBED):
             self._nodes.unset_leader(node)
@@ -212,12 +206,33 @@ class _Failover:
         self._cluster.failed_at = time.perf_counter()
         self._response = origin
         self._may_wait |= action is Action.WAIT
-        if failure is Failure.GATEWAY and self._nodes.known == [node]:
-            # A load balancer ends the requests of a node that it removes. It has other nodes.
-            self._gateway_errors += 1
-            if self._gateway_errors == 1:
-                return node
+        if failure is Failure.GATEWAY and self._is_first_cut(node):
+            return node
         return self._another()
+
+    def _after_no_response(self, node: Node, origin: TransportError) -> Node | None:
+        """Return the node for a request that got no response, and may be sent again."""
+        if len(self._timed_out) > 1:
+            # One node may hang. If two need too long, the request does: the next one would, too.
+            raise self._timeout_error() from origin
+        if isinstance(origin, NodeUnresponsive) and self._nodes.known == [node]:
+            return self._same_address(node, origin)
+        if another := self._another():
+            return another
+        is_broken = origin.sent and not origin.timed_out
+        if (is_broken or isinstance(origin, HandshakeCut)) and self._is_first_cut(node):
+            return node
+        # A connection that broke may have been an old one: the node gets a second chance.
+        is_old = is_broken and self._asked(node) == 1
+        return node if is_old and not self._is_searching else None
+
+    def _is_first_cut(self, node: Node) -> bool:
+        """Count an attempt that was ended on the way, and return whether to ask the same address again.
+
+        If it is the only one, it may be a load balancer's, which ends the connections of a node that it removes.
+        """
+        self._cuts += 1
+        return self._cuts == 1 and self._nodes.known == [node]
 
     def _same_address(self, node: Node, error: NodeUnresponsive) -> Node:
         """Return the only address for another attempt, if other nodes answer there."""
@@ -280,7 +295,9 @@ class _Failover:
             self._tried.clear()
             if not self._has_to_search():
                 break
-            self._probe = probe = yield from find_leader(self._cluster)
+            # Behind a load balancer, a kept socket would lead to the same node each time.
+            is_repeated = self._probe is not None
+            self._probe = probe = yield from find_leader(self._cluster, has_own_sockets=is_repeated)
             if probe.leader is not None:
                 if probe.leader in self._timed_out:
                     raise self._timeout_error()  # it is well, and only this takes longer than it may

@@ -13,12 +13,14 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Protocol
 
 from pyrqlite._forks import cached_property
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.io import HandshakeCut, NotSent, Request, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 
 if TYPE_CHECKING:
     import ssl
+
+    from pyrqlite._transport.http1 import ParsedResponse
 
 
 # SO_LINGER: the socket is closed by a reset, and the kernel sends nothing more.
@@ -135,6 +137,22 @@ def reason(error: BaseException, awaited: str = "answer", seconds: float | None 
     if isinstance(error, OSError) and error.errno and "Connect call failed" in str(error):
         return os.strerror(error.errno)  # asyncio leaves the reason out
     return getattr(error, "strerror", None) or str(error) or type(error).__name__
+
+
+def connect_error(error: BaseException, seconds: float | None = None) -> NotSent:
+    """Return the error for a connection that could not be opened, within so many seconds."""
+    import ssl
+
+    is_cut = isinstance(innermost(error), (ConnectionResetError, ssl.SSLEOFError))
+    return (HandshakeCut if is_cut else NotSent)(reason(error, "connection", seconds))
+
+
+def is_worth_keeping(answer: ParsedResponse) -> bool:
+    """Return whether to use the socket of this response again.
+
+    A load balancer may tie a socket to one node. If that is cut off from the others, a new socket finds another.
+    """
+    return answer.reusable and answer.status < 500
 
 
 def innermost(error: BaseException) -> BaseException:

@@ -22,7 +22,9 @@ from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
     RESET_ON_CLOSE,
     TransportOptions,
+    connect_error,
     is_timeout,
+    is_worth_keeping,
     keep_alive,
     next_probe_delay,
     reason,
@@ -100,8 +102,8 @@ class AsyncioTransport:
         except BaseException:
             connection.reset()
             raise
-        is_reusable = answer.reusable and connection.has_sent_all and not request.has_own_socket
-        if is_reusable and not self._closed:
+        is_reusable = is_worth_keeping(answer) and connection.has_sent_all
+        if is_reusable and not (request.has_own_socket or self._closed):
             self._idle.setdefault(node, []).append(connection)
         else:
             connection.close()
@@ -209,7 +211,7 @@ class AsyncioTransport:
         try:
             return working.result()
         except (OSError, UnicodeError) as error:
-            raise NotSent(reason(error)) from error
+            raise connect_error(error) from error
 
     @property
     def has_idle_socket(self) -> bool:

@@ -199,6 +199,10 @@ class NotSent(TransportError):
     sent = False
 
 
+class HandshakeCut(NotSent):
+    """The address accepted a connection, and ended it during the handshake of TLS."""
+
+
 class AnswerLost(TransportError):
     """The request was sent, at least in part, and no complete response came."""
 

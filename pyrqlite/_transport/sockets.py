@@ -8,8 +8,8 @@ from collections.abc import Callable
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import HTTPError
 
-from pyrqlite._transport import TransportOptions, next_probe_delay, reason
-from pyrqlite._transport.io import NodeUnresponsive, NotSent, Request, Watch
+from pyrqlite._transport import TransportOptions, connect_error, next_probe_delay
+from pyrqlite._transport.io import NodeUnresponsive, Request, Watch
 from pyrqlite.node import Node
 
 
@@ -26,7 +26,7 @@ def open_connection(options: TransportOptions, node: Node, request: Request) -> 
         connection.connect()
     except (OSError, HTTPError) as error:
         connection.close()
-        raise NotSent(reason(error, "connection", seconds)) from error
+        raise connect_error(error, seconds) from error
     return connection
 
 

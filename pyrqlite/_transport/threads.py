@@ -29,6 +29,7 @@ from pyrqlite._transport import (
     RESET_ON_CLOSE,
     TransportOptions,
     is_timeout,
+    is_worth_keeping,
     keep_alive,
     reason,
 )
@@ -165,7 +166,8 @@ class Urllib3Transport:
             connection.reset()
             raise
         idle = self._idle.setdefault(node, [])
-        if not answer.reusable or request.has_own_socket or self._closed or len(idle) >= _MOST_IDLE:
+        is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
+        if not (is_needed and is_worth_keeping(answer)):
             connection.close()
         else:
             connection.idle_since = time.monotonic()
