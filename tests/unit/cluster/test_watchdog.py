@@ -18,7 +18,7 @@ from pyrqlite._transport.io import NodeUnresponsive, Request, Response, SendAll,
 from pyrqlite.errors import UnreachableError
 from pyrqlite.node import Node
 from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made, play
-from tests.unit.nodes import Reply, redirect
+from tests.unit.nodes import Answering, Reply, redirect
 
 any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
 any_request = pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
@@ -94,7 +94,7 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     return network
 
 
-def expect_end(network: Network, cluster: Cluster, request: Request, *then: Reply) -> None:
+def expect_end(network: Network, cluster: Cluster, request: Request, *then: Answering) -> None:
     """Within 10 seconds a read has had the replies `then`, and a write, sent once, its error."""
     if request is READ:
         play(network, send_request(cluster, READ), network.slow, *then)
