@@ -11,6 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import IntegrityError, OutcomeUnknownError
+from pyrqlite._engine.database import forget_clusters
 from pyrqlite.connection import Connection
 from tests.faults.clients import Clients, check, connecting, write
 from tests.faults.conftest import Wired, hosts_of
@@ -64,6 +65,7 @@ class TestLateAttempt:
                 self.try_once(wired, other, exactly_once=exactly_once)
 
     def try_once(self, wired: Wired, other: Connection, *, exactly_once: bool) -> None:
+        forget_clusters()  # else the driver would still go around the wire of the last round
         leader = wired.cluster.leader()
         wire = wired.wire(leader)
         other.executescript(f"DROP TABLE IF EXISTS late; {self.TABLE}")
