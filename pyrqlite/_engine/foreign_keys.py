@@ -56,7 +56,7 @@ def turn_keys_off(session: Session, transaction: Transaction, statement: Stateme
     history = transaction.history
     if history.has_keys_off or not (yield from needs_keys_off(session, [statement])):
         return
-    schemas = [*history.schemas]
+    schemas = [*history.schemas.of_writes]
     if history.changes_schema:
         schemas.append((yield from transaction.own_schema()))
     for write in history.writes:

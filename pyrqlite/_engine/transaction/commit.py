@@ -174,10 +174,10 @@ class Commit:
 
     def _expected_definitions(self) -> Fingerprint | None:
         """Return what the commit asserts. It also finds out that others have begun to reserve keys."""
-        names = frozenset(self._history.used_names)
+        names = frozenset(self._history.schemas.names)
         if not self._session.database.has_table(ROW_KEYS):
             names |= {ROW_KEYS}
-        return expected_definitions(self._history.schema, names)
+        return expected_definitions(self._history.schemas.latest, names)
 
     def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
         """Send the writes; if something that was read is newer, validate it and send them again.
@@ -187,7 +187,7 @@ class Commit:
         session, history = self._session, self._history
         timeout = session.options.timeout
         begins_with_write = history.writes[0].is_dml
-        has_hold, is_schema_old = False, history.has_mixed_schemas
+        has_hold, is_schema_old = False, history.schemas.is_mixed
         try:
             for attempt in range(_MOST_ATTEMPTS):
                 if attempt >= _ATTEMPTS_BEFORE_HOLD:
@@ -251,10 +251,10 @@ def needs_replay(history: History) -> bool:
 
 def make_consistent(session: Session, history: History) -> Flow[None]:
     """Raise SerializationError if the reads could not have been made at one moment."""
-    if history.spans_schemas:
+    if history.schemas.spans_versions:
         due = [each for each in history.observations if each.is_repeatable]
         yield from repeat(session, history, due)
-        history.note_one_schema()
+        history.schemas.note_one_version()
     repeated: set[Observation] = set()
     for _ in range(_MOST_ATTEMPTS):
         if history.is_consistent:

@@ -172,7 +172,7 @@ def _schema(
     """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
     if transaction.history.changes_schema and not ignores_schema(statement):
         own = yield from transaction.schema_for(statement)
-        transaction.history.note_names(plan(statement, own))
+        transaction.history.schemas.note_names(plan(statement, own))
         return own
     if statement.kind is StatementKind.DEFINITION and not transaction.history.writes:
         # The commit compares it with what the names meant before, so it must not be an old one.
@@ -199,5 +199,5 @@ def _looks_first(
     history = transaction.history
     if statement.kind is not StatementKind.WRITE or history.changes_schema:
         return False
-    new = plan(statement, schema).used_names - history.used_names
+    new = plan(statement, schema).used_names - history.schemas.names
     return any(session.mode.like_sqlite3 or not schema.texts_of(name) for name in new)

@@ -21,6 +21,7 @@ from pyrqlite._engine.transaction.steps import (
     Write,
     conflict,
 )
+from pyrqlite._engine.transaction.used_schemas import UsedSchemas
 from pyrqlite._engine.transaction.workspace.seeds import Seeds
 from pyrqlite._plan.access import ONLY_SCHEMA, Access
 from pyrqlite._plan.footprint import is_catalog
@@ -31,9 +32,7 @@ from pyrqlite._plan.workspace.covers import Row
 from pyrqlite._plan.workspace.plan import Seed
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.pragma import shows_schema
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import StatementKind
 from pyrqlite.errors import (
     DatabaseError,
     InvalidStatementError,
@@ -112,18 +111,7 @@ class History:
         self._followed_writes = 0
         # The tables that writes have used, also undone ones.
         self._tables_of_writes: set[str] = set()
-        # The tables and views that the plans rest on, and the schema that the commit asserts for them.
-        self.used_names: set[str] = set()
-        self.schema: Schema | None = None
-        # The schemas that statements were planned with, each with the names that its writes rest on; and the time
-        # of the oldest.
-        self._schemas: dict[Schema, set[str]] = {}
-        # Two of them define a used name differently, so that one assertion does not cover all plans.
-        self.has_mixed_schemas = False
-        self._schema_time: int | None = None
-        # SQLite's `schema_version` at the last read, and whether it has changed since all reads were compared.
-        self._schema_version: int | None = None
-        self.spans_schemas = False
+        self.schemas = UsedSchemas()
         # The only observation that may still have its rows.
         self._latest: Observation | None = None
         # When the first observation was made, by `monotonic`.
@@ -255,7 +243,7 @@ class History:
         self._compacted, self._readers = {**self.read_set.times}, {}
         names = [savepoint.name for savepoint in self.savepoints]
         self.steps, self.observations, self.savepoints = [], [], []
-        self._schemas = {}
+        self.schemas.forget_writes()
         for name in names:
             self.savepoint(name)
 
@@ -296,17 +284,12 @@ class History:
             return bool(self.writes)
         return not self._write_set.keys().isdisjoint(regions)
 
-    @property
-    def schemas(self) -> frozenset[Schema]:
-        """The schemas that the statements were planned with."""
-        return frozenset(self._schemas)
-
     def failure_in(self, results: Sequence[Result]) -> Exception | None:
         """Return the error of the first write that has failed, by the results of `items`; None if none has."""
         writes = (write for write in self.writes for _ in write.items)
         for write, result in zip(writes, results, strict=False):
             if result.error is not None:
-                return write.failure(result.error, self.schemas)
+                return write.failure(result.error, self.schemas.of_writes)
         return None
 
     def change_in(self, results: Sequence[Result]) -> SerializationError | None:
@@ -435,13 +418,13 @@ class History:
     @property
     def is_consistent(self) -> bool:
         """Whether all observations hold at one time, so that there is no read skew."""
-        return self.read_set.is_consistent and not self.spans_schemas
+        return self.read_set.is_consistent and not self.schemas.spans_versions
 
     def observed(self) -> dict[Region, int]:
         """Return the read set and the schema, each region with the earliest time at which it was read."""
         times = self._read_set()
-        if self._schema_time is not None:
-            times[SCHEMA] = self._schema_time
+        if self.schemas.time is not None:
+            times[SCHEMA] = self.schemas.time
         return times
 
     def _read_set(self) -> dict[Region, int]:
@@ -473,27 +456,12 @@ class History:
 
     def note_schema(self, schema: Schema, time: int, plan: Plan) -> None:
         """Note that a statement was planned with this schema, which was loaded at this time."""
-        if (old := self.schema) is not None and old is not schema:
-            self.has_mixed_schemas |= any(
-                old.texts_of(name) != schema.texts_of(name) for name in self.used_names
-            ) or (schema.enforces_foreign_keys and old.user_objects != schema.user_objects)
-            if self.has_mixed_schemas:
-                self._widen_reads(schema)
-                self.seeds = Seeds()  # their values would go into other columns
-        self.schema = schema
-        self.note_names(plan)
-        self._schema_time = time if self._schema_time is None else min(time, self._schema_time)
-
-    def note_schema_version(self, clock: Result) -> None:
-        """Take the result of CLOCK in a read. It is the only trace of DDL by a program without the driver."""
-        if clock.error is None:
-            version = clock.values[0][1]
-            self.spans_schemas |= self._schema_version not in (None, version)
-            self._schema_version = version
-
-    def note_one_schema(self) -> None:
-        """Note that the reads give the same results by one schema."""
-        self.spans_schemas = False
+        is_new = schema is not self.schemas.latest
+        self.schemas.note_schema(schema, time)
+        if is_new and self.schemas.is_mixed:
+            self._widen_reads(schema)
+            self.seeds = Seeds()  # their values would go into other columns
+        self.schemas.note_names(plan)
 
     def _widen_reads(self, schema: Schema) -> None:
         """Let reads depend on whole tables if others now note other regions than they were planned with."""
@@ -502,29 +470,19 @@ class History:
                 each.read_before |= access.wide
                 self._index_reads(each)
 
-    def note_names(self, plan: Plan) -> None:
-        """Note the definitions that a statement rests on."""
-        self.used_names |= plan.asserted_names
-        kind = plan.statement.kind
-        is_read = kind is StatementKind.READ or (
-            kind is StatementKind.PRAGMA and shows_schema(plan.statement)
-        )
-        if self.schema is not None and not is_read:
-            self._schemas.setdefault(self.schema, set()).update(plan.used_names)
-
     def means_same_in(self, schema: Schema, time: int) -> bool:
         """Return whether all statements mean the same by another schema, of this time.
 
         Reads are repeated, so they may use changed tables. Writes may not: what they return and the defaults that
         the driver has filled in are those of the old table.
         """
-        self.schema, self._schema_time, self.has_mixed_schemas = schema, time, False
+        self.schemas.move_to(schema, time)
         statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
         return (
             not self._compacted
             and self._fits_workspace(schema)
             and all(each.find_access(schema) == each.access for each in statements)
-            and all(schema.defines_as(old, names) for old, names in self._schemas.items())
+            and self.schemas.writes_hold_for(schema)
         )
 
     def _fits_workspace(self, schema: Schema) -> bool:
@@ -532,7 +490,7 @@ class History:
         if self.workspace is None or not self._local:
             return True
         old = self.workspace.schema
-        names = self.used_names.intersection(old.views).union(
+        names = self.schemas.names.intersection(old.views).union(
             *(each.access.tables for each in self._local)
         )
         if any(schema.texts_of(name) and not old.texts_of(name) for name in names):

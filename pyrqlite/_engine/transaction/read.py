@@ -289,7 +289,7 @@ def _read_stored(
             if snapshot.results and options.read_kind is RequestKind.READ:
                 check_version(session, snapshot.results[0])
             if count and snapshot.results:
-                transaction.history.note_schema_version(snapshot.results[0])
+                transaction.history.schemas.note_version(snapshot.results[0])
 
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:

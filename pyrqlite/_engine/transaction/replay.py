@@ -81,7 +81,7 @@ def _run(
         if isinstance(step, Observation):
             step.revalidate(time, own)
         elif isinstance(step, Write):
-            step.check(own, history.schemas)
+            step.check(own, history.schemas.of_writes)
             if step.result is not None and step.result in wanted:
                 step.result.revalidate(time, own)
         else:

@@ -346,7 +346,7 @@ class Transaction:
         """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
         self.check_usable()
         if self.history.changes_schema:
-            schema = self.history.schema  # the workspace begins without the DDL
+            schema = self.history.schemas.latest  # the workspace begins without the DDL
         if schema is None:
             raise NeedsServer("the user may not read the schema")
         if self._session.has_failed_write:
@@ -404,7 +404,7 @@ class Transaction:
         """Return the schema after the DDL of the transaction."""
         if self.schema is None:
             with suppress(NeedsServer):
-                workspace = self.workspace(self.history.schema)
+                workspace = self.workspace(self.history.schemas.latest)
                 self.schema = yield from self.abort_on_conflict(workspace.own_schema())
         if self.schema is None:
             self.schema = yield from schema_after(

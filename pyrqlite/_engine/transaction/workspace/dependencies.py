@@ -53,7 +53,7 @@ class Dependencies:
         self._history.read_set.watch(regions, fetched.time)
         self._covers[cover] = _Watched(regions, fetched.time, bool(fetched.rows))
         self._watched[cover.table] |= regions
-        premises, schema = self._history.premises, self._history.schema
+        premises, schema = self._history.premises, self._history.schemas.latest
         if not fetched.rows:
             premises.add(Premise(cover, has_rows=False), regions, fetched.time)
         elif schema and schema.enforces_foreign_keys and cover.columns in layout.keys:
