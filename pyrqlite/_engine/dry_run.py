@@ -13,6 +13,7 @@ from pyrqlite._plan.returning import PREAMBLE
 from pyrqlite._protocol import without_foreign_keys
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.messages import Answer, Item, Result, item
+from pyrqlite._sql.pragma import is_pragma
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InternalError
 
@@ -73,7 +74,7 @@ def _keep_from_rewriter(statement: Item) -> Item:
     The rewriter gives up at an empty statement, which SQLite skips. It never changes a PRAGMA.
     """
     text = _text(statement)
-    if text.startswith(PREAMBLE) or text[:6].upper() == "PRAGMA":
+    if text.startswith(PREAMBLE) or is_pragma(text):
         return statement
     if isinstance(statement, str):
         return f";{text}"

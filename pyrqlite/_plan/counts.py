@@ -57,7 +57,7 @@ def plan_counts(statement: Statement, schema: Schema | None) -> Counts:
         return Counts(is_view=True)
     events = _events(node)
     may_replace = resolution(statement) == "REPLACE" or (
-        table is not None and "replace" in fold(table.sql)
+        table is not None and table.resolves_conflicts
     )
     has_side_effects = (
         schema is None

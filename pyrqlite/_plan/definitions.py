@@ -7,13 +7,13 @@ has no hash function, so the texts themselves are sent: only those of the tables
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.layout import one_line
+from pyrqlite._sql.references import ActionSearch
 from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema, reachable
 from pyrqlite._sql.statement import Statement
 
@@ -21,7 +21,6 @@ from pyrqlite._sql.statement import Statement
 _REPLACEMENT = "\ufffd"
 # Before a name, it stands for the foreign keys with actions that refer to this table. No name has a NUL.
 CHILDREN_OF = "\0"
-_WORD = re.compile("[a-z0-9_]*")
 
 
 class Fingerprint(NamedTuple):
@@ -101,20 +100,15 @@ def _new_actions(schema: Schema, parents: set[str]) -> Fingerprint | None:
 
     The size would not tell: RESTRICT is as long as SET NULL. A new key without an action can only fail a write.
     """
-    # This part of a name is the same in all quotes.
-    words = sorted({max(_WORD.findall(name), key=len) for name in parents})
-    pattern = re.compile(f"(?>.*?references).*(?:{'|'.join(words)}).*(?:cascade|set)", re.DOTALL)
-    texts = (table.sql for table in schema.tables.values())
-    # The server must not find more than these. An extension may change what lower() does beyond ASCII.
-    known = [text for text in texts if pattern.match(text.lower()) or not text.isascii()]
+    search = ActionSearch(parents)
+    known = [table.sql for table in schema.tables.values() if search.may_find(table.sql)]
     if any(_REPLACEMENT in text for text in known):
         return None
-    globs = [f"*references*{word}*{action}*" for word in words for action in ("cascade", "set")]
     differs = one_line(f"""
         EXISTS (
             SELECT 1 FROM main.sqlite_schema
             WHERE type = 'table' AND sql NOT IN ({",".join("?" * len(known))})
-                AND ({" OR ".join(["lower(sql) GLOB ?"] * len(globs))})
+                AND ({" OR ".join(["lower(sql) GLOB ?"] * len(search.globs))})
         )
     """)
-    return Fingerprint(differs, (*known, *globs))
+    return Fingerprint(differs, (*known, *search.globs))

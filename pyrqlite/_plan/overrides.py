@@ -11,7 +11,7 @@ def used_override(plan: Plan, overridden: frozenset[str]) -> str | None:
     """Return one of these names that a statement or the definitions of its tables may use; else None."""
     if not overridden or plan.schema is None:
         return None
-    used = _operations(plan.statement.tree)
+    used = operations_in(plan.statement.tree)
     for name in plan.used_names | plan.access.wide.tables:
         used |= plan.schema.keep(_operations_of, plan.schema, name)
     return min(used & overridden, default=None)
@@ -23,10 +23,10 @@ def _operations_of(schema: Schema, name: str) -> set[str]:
         nodes += [table.definition, *(index.definition for index in table.indexes)]
     elif view := schema.view(name):
         nodes.append(view.definition)
-    return set[str]().union(*(_operations(node) for node in nodes if node))
+    return set[str]().union(*(operations_in(node) for node in nodes if node))
 
 
-def _operations(root: tree.Node) -> set[str]:
+def operations_in(root: tree.Node) -> set[str]:
     """Return the functions, operators and collations in a node, folded."""
     found = set()
     for node in root.walk(tree.Node):

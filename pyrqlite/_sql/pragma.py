@@ -92,6 +92,11 @@ def _pragma(statement: Statement) -> tree.Pragma | None:
     return statement.tree
 
 
+def is_pragma(text: str) -> bool:
+    """Return whether the text of a `Statement` is a PRAGMA, without the cost of parsing it."""
+    return text[:6].upper() == "PRAGMA"
+
+
 def pragma_name(statement: Statement) -> str:
     """Return the PRAGMA's name in lower case; an empty text for other statements."""
     pragma = _pragma(statement)

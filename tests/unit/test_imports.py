@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 from functools import cache
@@ -80,6 +81,20 @@ def test_only_one_package_sees_tokens() -> None:
         inner = ("pyrqlite._sql.tokens", "pyrqlite._sql.grammar")
         assert not [module for module, _ in imports(file) if module.startswith(inner)], file
         assert ".tokens" not in file.read_text(), file
+
+
+# `"x" in table.sql`, `"x" in fold(table.sql)`, `statement.text.lower()` and the like.
+_SQL_TEXT = r"(?:\.sql|(?:statement|original)\.text)"
+SEARCH = re.compile(
+    rf"(?<!for )\b\w+.? in (?:fold\()?[\w.]+{_SQL_TEXT}\)?$"
+    rf"|{_SQL_TEXT}\.(?:lower|upper|find|index|count|split|partition|replace|startswith|endswith)\(",
+    re.MULTILINE,
+)
+
+
+def test_only_one_package_searches_sql() -> None:
+    others = {*files("pyrqlite")} - {*files("pyrqlite/_sql")}
+    assert [named(file) for file in others if SEARCH.search(file.read_text())] == []
 
 
 def test_driver_starts_the_embedded_server_only_when_asked() -> None:

@@ -30,7 +30,7 @@ from pyrqlite._engine.transaction import versions
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.local_read import Columns, plain_columns
-from pyrqlite._plan.overrides import used_override
+from pyrqlite._plan.overrides import operations_in, used_override
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._protocol.messages import Item, Result, Rows
@@ -303,11 +303,11 @@ class NodeFile:
             return False  # the server has to say what is wrong with it
         tables = {access[1] for access in self._accesses if access[0] == apsw.SQLITE_READ}
         # SQLite 3.55 also reports the functions in the DEFAULT of a column, which a query does not call.
-        text = query.original.text.lower()
+        called = operations_in(query.original.tree)
         actions = {
             action
             for action, _, name, _, view in self._accesses
-            if action != apsw.SQLITE_FUNCTION or view is not None or name.lower() in text
+            if action != apsw.SQLITE_FUNCTION or view is not None or name.lower() in called
         }
         return (
             not any(str(detail).startswith("SCAN") for *_, detail in plan)

@@ -13,9 +13,11 @@ from pyrqlite._engine.transaction.versions import TIME
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.regions import ANYTHING, Partition, Region
 from pyrqlite._protocol.messages import Result
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.statement import parse_once
 
 BEGIN = (
     f"INSERT INTO {VERSIONS} VALUES ('driver', 1) ON CONFLICT (name) DO UPDATE SET n = excluded.n"
@@ -31,7 +33,7 @@ _EVENTS = ("INSERT", "UPDATE", "DELETE")
 
 def track(table: str) -> list[str]:
     """Return the statements that create the triggers of a table."""
-    rows = ", ".join(_noted_rows(fold(table)))
+    rows = ", ".join(f"({quote_text(region)})" for region in _write_set(fold(table)))
     triggers = [
         one_line(f"""
             CREATE TRIGGER IF NOT EXISTS {quote_name(_name(table, event))} AFTER {event} ON {quote_name(table)}
@@ -50,15 +52,14 @@ def track(table: str) -> list[str]:
     return [*triggers, f"REPLACE INTO {VERSIONS} VALUES ({quote_text(_ROW + fold(table))}, 0)"]
 
 
-def _noted_rows(name: str) -> list[str]:
-    """Return the write set of a table's triggers, as rows of VALUES."""
-    write_set = (
+def _write_set(name: str) -> tuple[Region, ...]:
+    """Return the write set of a table's triggers."""
+    return (
         ANYTHING,
         Region.unspecified_rows(name),
         Region.whole_table(name),
         Partition.by_existence(name).unspecified,
     )
-    return [f"({quote_text(region)})" for region in write_set]
 
 
 def untrack(table: str) -> list[str]:
@@ -83,11 +84,15 @@ def repairs(schema: Schema, names: frozenset[str]) -> list[str]:
         found = schema.tracked.get(name, {})
         is_intact = name in names and found.keys() == {_name(name, event) for event in _EVENTS}
         # The triggers of an older driver may note fewer regions.
-        is_intact &= all(row in sql for row in _noted_rows(name) for sql in found.values())
+        is_intact &= all(_literals_in(sql).issuperset(_write_set(name)) for sql in found.values())
         if schema.tables[name].kind == "table" and not is_intact:
             drops += map(_drop, sorted(found))
             creations += track(schema.tables[name].name)
     return drops + creations
+
+
+def _literals_in(trigger: str) -> set[object]:
+    return {each.value for each in parse_once(trigger).tree.walk(tree.Literal)}
 
 
 def _drop(trigger: str) -> str:

@@ -1,0 +1,25 @@
+"""What the plan of a write says about its counts."""
+
+from __future__ import annotations
+
+import apsw
+import pytest
+
+from pyrqlite._plan.counts import plan_counts
+from pyrqlite._sql.statement import parse
+from tests.unit.sql.sqlite_oracle import schema_of
+
+
+@pytest.mark.parametrize(
+    ("column", "may_cascade"),
+    [("code UNIQUE ON CONFLICT REPLACE", True), ("replaced_by UNIQUE", False)],
+)
+def test_only_the_keyword_replace_lets_an_insert_cascade(column: str, may_cascade: bool) -> None:
+    database = apsw.Connection(":memory:")
+    database.execute(f"""
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE part (id INTEGER PRIMARY KEY, {column});
+        CREATE TABLE stock (part REFERENCES part ON DELETE CASCADE);
+    """)
+    counts = plan_counts(parse("INSERT INTO part VALUES (1, 2)"), schema_of(database))
+    assert counts.has_side_effects is may_cascade
