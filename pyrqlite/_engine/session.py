@@ -278,7 +278,7 @@ def _parse(answered: Response, kind: RequestKind) -> Answer:
 
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
-    endpoint = QUERY._replace(is_transaction=True, level=level)
+    endpoint = QUERY._replace(is_transaction=len(items) > 1, level=level)
     return send_statements(session, endpoint, items, session.options.timeout, RequestKind.READ)
 
 

@@ -23,7 +23,12 @@ from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Observation, ObservedRows
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import read_locally
-from pyrqlite._engine.transaction.workspace.fetch import IN_PASSING, fetch_item, fetched_rows
+from pyrqlite._engine.transaction.workspace.fetch import (
+    IN_PASSING,
+    fetch_item,
+    fetched_rows,
+    send_as_one,
+)
 from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
 from pyrqlite._plan.packed_read import SpooledRows, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
@@ -215,7 +220,8 @@ class _Read:
         seed, cover, plan = self._seed, self._cover, self._prepared.completed
         if not (seed and seed.shown and cover and isinstance(plan, ReadPlan) and plan.columns):
             return None
-        yield from snapshot.send(partial(send_read, self._session, options), ())
+        send = partial(send_read, self._session, options)
+        yield from snapshot.send(send if self._key_items else partial(send_as_one, send), ())
         clock, place = snapshot.results[0], 1 + len(self._key_items)
         if clock.error is not None or clock.values[0][1] != plan.columns.schema_version:
             return None

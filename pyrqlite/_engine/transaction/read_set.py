@@ -29,6 +29,7 @@ class ReadSet:
         self.assumed: dict[Region, int] = {}
         self.doubted: set[Region] = set()
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
+        self._new_regions: list[Region] = []  # whose partitions are not among these yet
         self._valid_until = 0  # no region has changed between its own time and this one
         self._last_read = 0
 
@@ -74,8 +75,7 @@ class ReadSet:
     def _note(self, times: dict[Region, int], regions: Mapping[Region, int]) -> None:
         for region, version in regions.items():
             if region not in times:
-                first, last = region.partition_range
-                self._partitions[first] = last
+                self._new_regions.append(region)
                 times[region] = version
             elif version < times[region]:
                 times[region] = version
@@ -86,12 +86,13 @@ class ReadSet:
 
     def probe(self) -> Item:
         """Return the query for what has changed since the set was last confirmed."""
-        ranges = self._partitions
         if max(len(self.times), len(self.watched), len(self.assumed)) <= _MOST_LISTED:
-            names = [*map(str, self.times | self.watched | self.assumed)]
-            if len(names) <= _MOST_LISTED:
-                ranges = dict(zip(names, names, strict=True))
-        return versions.changed_since(self._valid_until, ranges)
+            regions = [*self.times | self.watched | self.assumed]
+            if len(regions) <= _MOST_LISTED:
+                return versions.changed_regions(self._valid_until, regions)
+        self._partitions.update(region.partition_range for region in self._new_regions)
+        self._new_regions.clear()
+        return versions.changed_partitions(self._valid_until, self._partitions)
 
     def confirm(self, result: Result, time: int) -> list[Region]:
         """Take the result of `probe` at this time, and return the regions that are newer than their reads."""

@@ -81,10 +81,14 @@ _CHANGED_WITH_SCHEMA = one_line(f"""
     -- One row if the write set was found with an old schema, else none.
     FROM {VERSIONS} WHERE name = '{SCHEMA}' AND n > ?
 """)
-_CHANGED_SINCE = one_line(f"""
-    SELECT name, n FROM temp.json_each(?2) CROSS JOIN {VERSIONS} ON name BETWEEN key AND value
+# Their placeholders have no numbers, so that they can follow those of another query.
+_CHANGED_REGIONS = (
+    f"SELECT name, n FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name = value WHERE n > ?"
+)
+_CHANGED_PARTITIONS = one_line(f"""
+    SELECT name, n FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name BETWEEN key AND value
     -- If the clock has not moved, SQLite looks at no range.
-    WHERE (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') > ?1 AND n > ?1
+    WHERE (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') > ? AND n > ?
 """)
 # The time of the last request to write, refused or not. Unlike the clock it is the same on all nodes, so only a
 # restore can put it behind a time that a client has seen.
@@ -245,9 +249,14 @@ def newer_names(observed: Mapping[Region, int]) -> Item:
     return [_NEWER, _json_object(observed)]
 
 
-def changed_since(time: int, ranges: Mapping[str, str]) -> Item:
-    """Return the query for the names and versions newer than `time`, in ranges from a first to a last name."""
-    return [_CHANGED_SINCE, time, dumps(ranges).decode()]
+def changed_regions(time: int, regions: Sequence[Region]) -> Item:
+    """Return the query for the names and versions of those regions that are newer than `time`."""
+    return [_CHANGED_REGIONS, _json_array(regions), time]
+
+
+def changed_partitions(time: int, ranges: Mapping[str, str]) -> Item:
+    """Return the same for all regions in ranges from a first to a last name."""
+    return [_CHANGED_PARTITIONS, dumps(ranges).decode(), time, time]
 
 
 def _json_array(regions: Sequence[str]) -> str:

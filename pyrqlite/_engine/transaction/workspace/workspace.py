@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._engine.schema import check_version, current_schema
@@ -24,6 +25,7 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     fetch_item,
     limits_for,
     scale_for,
+    send_as_one,
     unpack_covers,
 )
 from pyrqlite._engine.transaction.workspace.journal import (
@@ -451,7 +453,7 @@ class Workspace:
         session, read_set = self._session, self._history.read_set
         probes = [] if read_set.is_empty else [read_set.probe()]
         items = [versions.CLOCK, *self._items(covers, len(covers)), *probes]
-        clock, *results = yield from self._send(items, needs_leader=not covers)
+        clock, *results = yield from self._send(items, covers)
         found = yield from unpack_covers(covers, results)
         time = self.time = session.database.clock.read(clock)
         if probes:
@@ -461,14 +463,17 @@ class Workspace:
         self._store_all(found, time)
         self.check_schema((yield from current_schema(session)))
 
-    def _send(self, items: Sequence[Item], *, needs_leader: bool) -> Flow[Sequence[Result]]:
+    def _send(self, items: Sequence[Item], covers: Sequence[Cover]) -> Flow[Sequence[Result]]:
         session, options = self._session, self._read_options
-        if options is not None and not (needs_leader or self._is_refreshed):
+        if options is not None and covers and not self._is_refreshed:
             results = yield from ask_follower(session, items, options)
             if results is not None:
                 self._history.note_follower_read()
                 return results
-        results = (yield from send_query(session, items)).results
+        send = partial(send_query, session)
+        # Without a version table, the clock would fail the fetch too.
+        is_small = len(covers) == 1 and covers[0].columns and session.database.clock.latest
+        results = (yield from send_as_one(send, items) if is_small else send(items)).results
         check_version(session, results[0])
         self._has_checked_schema = True
         return results
