@@ -24,7 +24,7 @@ from pyrqlite._engine.outcome import Outcome as Outcome
 from pyrqlite._engine.own_writes import OwnWrites, Server
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Mode
-from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._protocol.spool import Spool, SpooledItem
@@ -278,7 +278,7 @@ def _parse(answered: Response, kind: RequestKind) -> Answer:
 
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
-    endpoint = QUERY._replace(is_transaction=len(items) > 1, level=level)
+    endpoint = query_endpoint(level, len(items) > 1)
     return send_statements(session, endpoint, items, session.options.timeout, RequestKind.READ)
 
 

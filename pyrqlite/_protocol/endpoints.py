@@ -55,6 +55,12 @@ def as_transaction(endpoint: Endpoint) -> Endpoint:
     return endpoint._replace(is_transaction=True)
 
 
+@lru_cache(8)
+def query_endpoint(level: str, is_transaction: bool) -> Endpoint:
+    """Return the endpoint for queries at this level."""
+    return QUERY._replace(level=level, is_transaction=is_transaction)
+
+
 EXECUTE = Endpoint("/db/execute")
 EXECUTE_RETURNING = Endpoint("/db/execute", is_parsed=True)
 QUERY = Endpoint("/db/query")

@@ -28,6 +28,7 @@ from pyrqlite.errors import DatabaseError, SerializationError
 NODE_ERRORS = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_INTERRUPT", "SQLITE_BUSY", "SQLITE_CORRUPT")
 # Like repr, marshal tells 1 from 1.0, but it is much faster. Later formats depend on the identity of objects.
 _MARSHAL_FORMAT = 2
+_HASH_BYTES = 32
 
 # The rows of a result; or its counts, or its error, in the form of rows.
 ObservedRows = Sequence[tuple[Any, ...]]
@@ -47,25 +48,28 @@ class Digest(NamedTuple):
     @classmethod
     def of(cls, rows: ObservedRows, is_ordered: bool = False, lists_schema: bool = False) -> Digest:
         """Return the digest of these rows."""
-        empty = cls(b"", is_ordered, lists_schema, type(rows) is SpooledRows)
-        return cls(empty._hash(rows), *empty[1:])
-
-    def _hash(self, rows: ObservedRows) -> bytes:
-        encoded: Iterable[bytes] = map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT))
-        if self.lists_schema:
-            encoded = (row for row in encoded if INTERNAL_PREFIX.encode() not in row)
-        if not self.is_spooled:
-            return sha256(b"".join(encoded if self.is_ordered else sorted(encoded))).digest()
-        if not self.is_ordered:  # a sum is the same in any order
-            return b"%x" % sum(int.from_bytes(sha256(row).digest()) for row in encoded)
-        state = sha256()
-        for row in encoded:
-            state.update(row)
-        return state.digest()
+        form = is_ordered, lists_schema, type(rows) is SpooledRows
+        return cls(_hash(rows, *form), *form)
 
     def matches(self, rows: ObservedRows) -> bool:
         """Return whether these rows are the same result."""
-        return self.value == self._hash(rows)
+        return self.value == _hash(rows, self.is_ordered, self.lists_schema, self.is_spooled)
+
+
+def _hash(rows: ObservedRows, is_ordered: bool, lists_schema: bool, is_spooled: bool) -> bytes:
+    encoded: Iterable[bytes] = map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT))
+    if lists_schema:
+        encoded = (row for row in encoded if INTERNAL_PREFIX.encode() not in row)
+    if not is_spooled:
+        data = b"".join(encoded if is_ordered else sorted(encoded))
+        # Data that are shorter than a hash cannot be taken for one.
+        return data if len(data) < _HASH_BYTES else sha256(data).digest()
+    if not is_ordered:  # a sum is the same in any order
+        return b"%x" % sum(int.from_bytes(sha256(row).digest()) for row in encoded)
+    state = sha256()
+    for row in encoded:
+        state.update(row)
+    return state.digest()
 
 
 @dataclass(slots=True, eq=False)

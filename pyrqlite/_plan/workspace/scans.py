@@ -22,6 +22,8 @@ from pyrqlite._sql.splice import Edit, splice
 _TABLE_FUNCTIONS = ("json_each", "json_tree")
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
 
+_KEY_TYPES = frozenset({int, str, bytes})
+
 
 class Link(NamedTuple):
     """The values that the rows of an earlier scan have in a column."""
@@ -74,7 +76,7 @@ class Scan:
         """Return its cover if these values of the statement give one key; else None."""
         key, operands = self._key_operands
         found = tuple([each.value(values) for each in operands])
-        is_plain = bool(found) and {*map(type, found)} <= {int, str, bytes}
+        is_plain = found and _KEY_TYPES.issuperset(map(type, found))
         return Cover(self.layout.name, key, found) if is_plain else None
 
 

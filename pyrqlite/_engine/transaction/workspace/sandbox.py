@@ -426,6 +426,8 @@ class Sandbox:
 
     def _added_columns(self, layout: Layout) -> list[str]:
         """Return the columns that the server does not have yet. No fetch can name them."""
+        if self._definitions is self._committed:
+            return []
         old = self._committed.schema.tables.get(layout.name, layout.table)
         return [fold(column.name) for column in layout.table.columns[len(old.columns) :]]
 
@@ -448,6 +450,7 @@ class Sandbox:
             or any(
                 cover.reduced_to(columns) in self._held
                 for columns in self._shapes.get(cover.table, ())
+                if columns != cover.columns
             )
         )
 
