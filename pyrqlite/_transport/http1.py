@@ -30,15 +30,10 @@ class ParsedResponse:
     reusable: bool
 
 
-@dataclass(slots=True)
-class _RawHeaders:
-    """Headers that are decoded only when one is asked for."""
-
-    values: dict[bytes, bytes]
-
-    def get(self, name: str, default: str, /) -> str:
-        value = self.values.get(name.encode())
-        return default if value is None else value.strip().decode("latin-1")
+def _decoded(headers: dict[bytes, bytes]) -> Headers:
+    return {
+        name.decode("latin-1"): value.strip().decode("latin-1") for name, value in headers.items()
+    }
 
 
 class ResponseParser:
@@ -80,7 +75,7 @@ class ResponseParser:
         del alone._parser  # a cycle
         if alone._status < 200 or length is None or not is_reusable or len(length) > _MAX_DIGITS:
             return None
-        return alone._status, _RawHeaders(alone._headers), int(length)
+        return alone._status, _decoded(alone._headers), int(length)
 
     def _feed(self, data: bytes) -> ParsedResponse | None:
         self._is_between_responses = False
@@ -122,7 +117,7 @@ class ResponseParser:
 
     def _collect(self, *, reusable: bool) -> ParsedResponse:
         body = b"".join(self._body)
-        response = ParsedResponse(self._status, _RawHeaders(self._headers), body, reusable)
+        response = ParsedResponse(self._status, _decoded(self._headers), body, reusable)
         self.download = None
         self._overhead = 0
         self._reset()
