@@ -506,20 +506,37 @@ class Sandbox:
         if not new:
             return
         try:
-            with self._without_actions(self._definitions.layouts[table]):
+            current = self._definitions.layouts[table]
+            is_small = len(new) == 1 and not current.table.triggers
+            with self._keys_deferred(current) if is_small else self._without_actions(current):
                 self._sqlite.executemany(layout.insert, new)
         except (apsw.Error, NeedsServer) as error:
             raise SandboxLost(f"the rows of {table} cannot be copied: {error}") from None
+
+    def _needs_parents(self, layout: Layout) -> bool:
+        keys = layout.table.foreign_keys
+        return self._enforces_foreign_keys and not all(key.is_deferred for key in keys)
+
+    @contextmanager
+    def _keys_deferred(self, layout: Layout) -> Iterator[None]:
+        """Accept a row without its parents, and keep the compiled statements.
+
+        The PRAGMA takes effect when it is compiled. With EXPLAIN it does not run, which would drop them.
+        """
+        if not self._needs_parents(layout):
+            yield
+            return
+        try:
+            self._sqlite.execute("EXPLAIN PRAGMA defer_foreign_keys = 1", can_cache=False).close()
+            yield
+        finally:
+            self._sqlite.execute("EXPLAIN PRAGMA defer_foreign_keys = 0", can_cache=False).close()
 
     @contextmanager
     def _without_actions(self, layout: Layout, *, needs_parents: bool = True) -> Iterator[None]:
         """Turn off the table's triggers and foreign keys. SQLite then has to compile all statements again."""
         options = []
-        if (
-            needs_parents
-            and self._enforces_foreign_keys
-            and not all(key.is_deferred for key in layout.table.foreign_keys)
-        ):
+        if needs_parents and self._needs_parents(layout):
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
         if options or layout.table.triggers:  # hooks do no harm, but take long to compile
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
