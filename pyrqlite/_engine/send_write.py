@@ -13,7 +13,7 @@ What the driver repeats, beyond a single request (which `_cluster/send.py` sends
     a reserved row key is taken    KeyTakenError                reserves others, prepares again   always
     a commit meets newer data      NewerError                   validates again, commits again    29 times
 
-The rows from "the schema is newer" on are repeated by `write.py`, `transaction_write.py` and `commit.py`.
+The rows from "the schema is newer" on are repeated by `write.py`, `transaction/write.py` and `commit.py`.
 
 The request of a write stores its idempotency key in a table of the driver (`idempotency_keys.py`). If it
 arrives twice, the second one fails. A delayed request may even arrive after a retry that failed. So if an answer
