@@ -19,7 +19,8 @@ class Request:
     """A request whose query string is valid. Names in ``headers`` are in lower case.
 
     ``upload`` holds the body where it is large, and what ``body`` holds comes before it.
-    ``is_gone`` tells whether the client still waits for the answer.
+    ``is_gone`` tells whether the client still waits for the answer. A thread of the HTTP server asks it,
+    unless the request ``is_direct``: a call in this process.
     """
 
     method: str
@@ -29,6 +30,7 @@ class Request:
     body: bytes = b""
     upload: BinaryIO | None = None
     is_gone: Callable[[], bool] | None = None
+    is_direct: bool = False
 
     def peek(self, count: int) -> bytes:
         """Return the first bytes of the body, which stay there; fewer if it ends before."""

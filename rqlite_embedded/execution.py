@@ -34,6 +34,7 @@ class Call:
     roll_back_on_error: bool = False
     time_limit: float = inf
     is_gone: Callable[[], bool] | None = None
+    is_direct: bool = False
 
     def check(self) -> None:
         """Raises CallError for statements that no call may contain."""
@@ -45,7 +46,8 @@ class Call:
         """Let the time run from now on. Raises CallError if it is over at once."""
         seconds = self.db_timeout or inf
         session.shape = self.shape
-        session.limit(min(seconds, self.time_limit), self.is_gone, exact=seconds != inf)
+        exact = seconds != inf or (self.is_direct and self.is_gone is not None)
+        session.limit(min(seconds, self.time_limit), self.is_gone, exact=exact)
         try:
             session.check_limit()
         except TimedOut:

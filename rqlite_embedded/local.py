@@ -8,7 +8,7 @@ import os
 import secrets
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, BinaryIO, NoReturn
 
@@ -83,15 +83,17 @@ class Handler:
         headers: Mapping[str, str],
         body: bytes,
         upload: BinaryIO | None = None,
+        is_gone: Callable[[], bool] | None = None,
     ) -> tuple[int, dict[str, str], Pieces]:
         """As ``handle``, with bodies that need not fit into memory.
 
         ``upload`` is a file that is read behind ``body``; the answer's body comes in pieces,
-        which have to be closed by those who do not read them to the end.
+        which have to be closed by those who do not read them to the end. While a statement runs, it calls
+        ``is_gone`` often, and is interrupted once that returns True.
         """
         if self._closed:
             raise RuntimeError("the database is closed")
-        return self._service.stream(method, target, headers, body, upload)
+        return self._service.stream(method, target, headers, body, upload, is_gone)
 
     def close(self) -> None:
         """Close the database. A second call does nothing."""

@@ -55,12 +55,14 @@ class Service:
         headers: Mapping[str, str],
         body: bytes,
         upload: BinaryIO | None,
+        is_gone: Callable[[], bool] | None = None,
     ) -> tuple[int, dict[str, str], Pieces]:
         """Answer one request in the calling thread; ``upload`` is read after ``body``."""
         lowered = {name.lower(): value for name, value in headers.items()}
         outcome = self.admit(method, target, lowered)
         if isinstance(outcome, Request):
             outcome.body, outcome.upload = body, upload
+            outcome.is_gone, outcome.is_direct = is_gone, True
             if upload is not None and not self.takes_files(outcome):
                 outcome.body, outcome.upload = b"".join(outcome.pieces()), None
             outcome = complete(self.respond(outcome))

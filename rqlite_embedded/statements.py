@@ -113,6 +113,7 @@ def _call(service: Service, request: Request, statements: list[Statement]) -> Ca
         db_timeout=params.db_timeout,
         time_limit=service.time_limit,
         is_gone=request.is_gone,
+        is_direct=request.is_direct,
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import time
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import closing
 from dataclasses import replace
 from typing import Any, Protocol
@@ -31,7 +31,13 @@ class Handler(Protocol):
     """The embedded server: each call is one HTTP request."""
 
     def stream(
-        self, method: str, target: str, headers: Mapping[str, str], body: bytes, upload: Any
+        self,
+        method: str,
+        target: str,
+        headers: Mapping[str, str],
+        body: bytes,
+        upload: Any,
+        is_gone: Callable[[], bool] | None,
     ) -> tuple[int, Mapping[str, str], Generator[bytes, None, None]]:
         """Return the status, headers and body of the response. `upload` is read after `body`."""
 
@@ -86,7 +92,12 @@ class _ThisProcess:
             request.upload.begin()
         try:
             status, headers, pieces = self._handler.stream(
-                request.method, request.target, self._headers, request.body or b"", request.upload
+                request.method,
+                request.target,
+                self._headers,
+                request.body or b"",
+                request.upload,
+                request.is_cancelled,
             )
         except LocalFailure:
             raise

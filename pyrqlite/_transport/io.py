@@ -99,6 +99,8 @@ class Request(NamedTuple):
     is_anonymous: bool = False
     # It gets a new socket, which is closed afterwards, and does not wait for other requests.
     has_own_socket: bool = False
+    # A blocking transport calls it very often while it waits, and gives the request up once it returns True.
+    is_cancelled: Callable[[], bool] | None = None
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.
     watch: Watch | None = None

@@ -48,6 +48,7 @@ _SENT_AT_ONCE = 1 << 18
 # An idle connection takes so many bytes without waiting.
 _SMALL = 1 << 13
 _MOST_IDLE = 64  # for each node
+_CANCEL_INTERVAL = 0.01  # seconds
 # A forked process keeps its parent's sockets until it ends, and never uses them.
 _inherited: list[_Connection] = []
 _refused_early = contextlib.suppress(BrokenPipeError, ConnectionResetError)
@@ -84,6 +85,9 @@ class _Connection:
         pause = timeout if watch is None else min(_transport.PROBE_INTERVAL, timeout or math.inf)
         self._set_timeout(pause)
         self._write(request)
+        if request.is_cancelled is not None:
+            is_ready = partial(_unless_cancelled, self.is_readable, request.is_cancelled)
+            wait_watched(is_ready, 0.0, timeout, watch or (lambda: True))
         return read_response(partial(self._read, request), self.parser)
 
     def _read(self, request: Request) -> bytes:
@@ -129,6 +133,19 @@ class _Connection:
             with contextlib.suppress(OSError):
                 self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         self.close()
+
+
+def _unless_cancelled(
+    is_ready: Callable[[float], bool], is_cancelled: Callable[[], bool], seconds: float
+) -> bool:
+    """Return whether a socket gets ready within so many seconds; raises AnswerLost."""
+    end = time.monotonic() + seconds
+    while not is_ready(max(0.0, min(_CANCEL_INTERVAL, end - time.monotonic()))):
+        if is_cancelled():
+            raise AnswerLost("the program has cancelled the request")
+        if time.monotonic() >= end:
+            return False
+    return True
 
 
 class Urllib3Transport:
