@@ -91,7 +91,7 @@ def compare_alike(table: Table, column: Column, other_table: Table, other: Colum
     )
 
 
-class _Source(NamedTuple):
+class ScopeEntry(NamedTuple):
     """An entry of FROM. With neither `table` nor `constants`, its columns are not known."""
 
     alias: str
@@ -100,14 +100,14 @@ class _Source(NamedTuple):
     constants: Mapping[str, Operand] | None = None  # for (SELECT ? AS x)
 
 
-class _Scope(NamedTuple):
+class Scope(NamedTuple):
     """What the names in one SELECT or write can mean."""
 
-    sources: Sequence[_Source]
-    outer: _Scope | None = None
+    sources: Sequence[ScopeEntry]
+    outer: Scope | None = None
     aliases: frozenset[str] = frozenset()  # of result columns
 
-    def resolve(self, expression: tree.Expression) -> tuple[_Source, Column] | Operand | None:
+    def resolve(self, expression: tree.Expression) -> tuple[ScopeEntry, Column] | Operand | None:
         """Return the column or the value that an expression is; None if that is not certain."""
         reference = tree.unwrap(expression)
         if not isinstance(reference, tree.Reference):
@@ -155,12 +155,15 @@ class Scans:
         self.depends_on_order = False
         self._root = node
         self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
-        check_alike(node)
-        rows = [_Source(name, fired_on) for name in ("new", "old")]
-        self._visit(node, _Scope(rows) if fired_on else None)
+        self._check(node)
+        rows = [ScopeEntry(name, fired_on) for name in ("new", "old")]
+        self._visit(node, Scope(rows) if fired_on else None)
         self._check_rowids(node, fired_on)
 
-    def _visit(self, root: tree.Node, scope: _Scope | None) -> None:
+    def _check(self, node: tree.Node) -> None:
+        check_alike(node)
+
+    def _visit(self, root: tree.Node, scope: Scope | None) -> None:
         """Add the scans of a node and of all inside it."""
         waiting = [root]
         while waiting:
@@ -185,7 +188,7 @@ class Scans:
     def _query(
         self,
         query: tree.Query,
-        scope: _Scope | None,
+        scope: Scope | None,
         *,
         is_set: bool = False,
         may_limit: bool = False,
@@ -205,11 +208,11 @@ class Scans:
         for clause in filter(None, (query.with_, *query.order, query.limit)):
             self._visit(clause, None)
 
-    def _select(self, select: tree.Select, outer: _Scope | None) -> list[_Source]:
+    def _select(self, select: tree.Select, outer: Scope | None) -> list[ScopeEntry]:
         entries = select.from_.sources if select.from_ else []
         sources = [self._source(entry.relation, entry.alias) for entry in entries]
         columns = (each for each in select.columns if isinstance(each, tree.ResultColumn))
-        scope = _Scope(
+        scope = Scope(
             sources, outer, frozenset(each.alias.folded for each in columns if each.alias)
         )
         conditions = [(select.where, sources)]
@@ -217,7 +220,7 @@ class Scans:
             # The ON of a LEFT JOIN removes no rows of the tables before it.
             conditions.append((entry.on, [source] if "LEFT" in entry.join else sources))
         if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in entries):
-            conditions, scope = [], _Scope([_Source("")])
+            conditions, scope = [], Scope([ScopeEntry("")])
         self._join(sources, conditions, scope)
         if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
             self._add_condition(sources[0], select.where, scope)
@@ -232,12 +235,14 @@ class Scans:
             self._visit(node, scope)
         return sources
 
-    def _change(self, write: tree.Update | tree.Delete, outer: _Scope | None) -> None:
+    def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
         if write.limit or (isinstance(write, tree.Update) and write.from_):
             raise NeedsServer("its effect may depend on the order of rows")
         scan = self.target = Scan(self._layout(write.target.name.folded))
-        source = _Source((write.target.alias or write.target.name).folded, scan.layout.table, scan)
-        scope = _Scope([source], outer)
+        source = ScopeEntry(
+            (write.target.alias or write.target.name).folded, scan.layout.table, scan
+        )
+        scope = Scope([source], outer)
         self._join([source], [(write.where, [source])], scope)
         self._add_condition(source, write.where, scope)
         for node in write.children():
@@ -245,15 +250,15 @@ class Scans:
 
     def _source(
         self, relation: tree.Table | tree.Subquery | tree.From, alias: tree.Name | None
-    ) -> _Source:
+    ) -> ScopeEntry:
         if isinstance(relation, tree.From):
             raise NeedsServer("it has a join in parentheses")
         if isinstance(relation, tree.Subquery):
             self._query(relation.query, None, is_set=True)
-            return _Source(alias.folded if alias else "", constants=_constants(relation.query))
-        name, opaque = relation.name.folded, _Source((alias or relation.name).folded)
+            return ScopeEntry(alias.folded if alias else "", constants=_constants(relation.query))
+        name, opaque = relation.name.folded, ScopeEntry((alias or relation.name).folded)
         if view := self._schema.view(name):
-            inner = Scans(view.definition, view.sql, self._schema, self._layout)
+            inner = type(self)(view.definition, view.sql, self._schema, self._layout)
             self.all += inner.all
             self.depends_on_order |= inner.depends_on_order
             return opaque
@@ -263,15 +268,15 @@ class Scans:
         if name in self._common:  # either may be meant
             self.all.append(scan)
             return opaque
-        return _Source(opaque.alias, scan.layout.table, scan)
+        return ScopeEntry(opaque.alias, scan.layout.table, scan)
 
     # Terms
 
     def _join(
         self,
-        sources: Sequence[_Source],
-        conditions: Sequence[tuple[tree.Expression | None, Sequence[_Source]]],
-        scope: _Scope | None,
+        sources: Sequence[ScopeEntry],
+        conditions: Sequence[tuple[tree.Expression | None, Sequence[ScopeEntry]]],
+        scope: Scope | None,
     ) -> None:
         """Add the scans of a FROM clause. Each condition comes with the sources whose rows it limits."""
         equalities = [
@@ -284,7 +289,7 @@ class Scans:
             for limited, subject, values in equalities:
                 assert scope is not None
                 match scope.resolve(subject):
-                    case (_Source(scan=Scan() as scan) as source, Column() as column):
+                    case (ScopeEntry(scan=Scan() as scan) as source, Column() as column):
                         if scan in waiting and source in limited:
                             self._add_term(scan, column, [*map(scope.resolve, values)])
             # The narrowest table leads to the rows of the others.
@@ -295,7 +300,10 @@ class Scans:
             self.all.append(best)
 
     def _add_term(
-        self, scan: Scan, column: Column, values: Sequence[tuple[_Source, Column] | Operand | None]
+        self,
+        scan: Scan,
+        column: Column,
+        values: Sequence[tuple[ScopeEntry, Column] | Operand | None],
     ) -> None:
         name = fold(column.name)
         if name in scan.terms:
@@ -304,7 +312,7 @@ class Scans:
         match values:
             case _ if len(operands) == len(values):
                 scan.terms[name] = operands
-            case [(_Source(table=Table() as table) as source, Column() as other)]:
+            case [(ScopeEntry(table=Table() as table) as source, Column() as other)]:
                 if not compare_alike(scan.layout.table, column, table, other):
                     return
                 if source.scan is None:
@@ -313,7 +321,9 @@ class Scans:
                 elif source.scan in self.all:
                     scan.terms[name] = Link(source.scan, fold(other.name))
 
-    def _add_condition(self, source: _Source, where: tree.Expression | None, scope: _Scope) -> None:
+    def _add_condition(
+        self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
+    ) -> None:
         """Let the server apply all of a WHERE clause, if that has more than terms and can stand alone."""
         scan = source.scan
         if where is None or scan is None or scan.key or scope.outer or has_subquery(where):

@@ -19,6 +19,7 @@ from pyrqlite._transport.io import Flow, Sleep
 _OF_ONE_COVER = Limits(rows=2000, bytes=1 << 20)
 _OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
 _LARGEST_SCALE = 64
+LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_COVER))
 _CHARACTERS_AT_ONCE = 1 << 18
 # For a row that no write has asked for yet.
 IN_PASSING = Limits(rows=1, bytes=8192)
