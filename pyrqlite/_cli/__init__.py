@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 import pyrqlite
-from pyrqlite._cli import backup, cluster, load, nodes, track, verify
+from pyrqlite._cli import backup, cluster, load, nodes, run, track, verify
 
-_MODULES = (cluster, nodes, verify, load, backup, track)
+_MODULES = (run, cluster, nodes, verify, load, backup, track)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

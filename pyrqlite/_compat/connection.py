@@ -1,7 +1,4 @@
-"""The interface of Python's `sqlite3`, for programs that were written for it: `from pyrqlite import sqlite3`.
-
-All of its names are here. What a cluster cannot do raises an error that says what to do instead.
-"""
+"""The connection of `pyrqlite.sqlite3`: the driver's, with the methods that only `sqlite3` has."""
 
 from __future__ import annotations
 
@@ -10,29 +7,24 @@ import os
 import sqlite3
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
-from urllib.parse import parse_qs, unquote
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 import pyrqlite
-from pyrqlite import options as _options
+from pyrqlite._compat.authorizer import Checks
+from pyrqlite._compat.cursor import Cursor
+from pyrqlite._compat.functions import Function, Functions
+from pyrqlite._compat.interrupts import Interrupts
+from pyrqlite._compat.paths import DatabaseName, open_target
+from pyrqlite._compat.standard import StandardConnection, init_connection
+from pyrqlite._compat.workspace import Copies
 from pyrqlite._plan.determinism.freeze import unknown_state
-from pyrqlite._protocol.capabilities import OLDEST_SQLITE
-from pyrqlite._sql.statement import parse, split
-from pyrqlite._sql.template import Template, bind_template
-from pyrqlite._transport.io import Flow
-from pyrqlite.options import make_options
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
 
 if TYPE_CHECKING:
-    from typing import Self
-
-LEGACY_TRANSACTION_CONTROL = _options.LEGACY_TRANSACTION_CONTROL
-sqlite_version_info = OLDEST_SQLITE
-sqlite_version = ".".join(map(str, OLDEST_SQLITE))
-dbapi2 = sys.modules[__name__]  # that of `sqlite3` would open a file
-__all__ = [name for name in vars(sqlite3.dbapi2) if not name.startswith("_")]
+    from pyrqlite._compat.local_copy import Authorizer
 
 # The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
 _LIMITS = {
@@ -49,98 +41,51 @@ _LIMITS = {
     sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1_000,
     sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
 }
+# The options of `setconfig`, by SQLite's numbers: Python 3.11 has no names for them.
+_FOREIGN_KEYS, _LEGACY_ALTER_TABLE, _QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL = 1002, 1012, 1013, 1014
+_PRAGMAS = {_FOREIGN_KEYS: "foreign_keys", _LEGACY_ALTER_TABLE: "legacy_alter_table"}
+# The server's value, which no client can change: triggers, reset, writable schema, views.
+_FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
+# These tune or protect a local file, and change no result. With their defaults.
+_HARMLESS = dict.fromkeys((1004, 1005, 1006, 1007, 1008, 1010, 1016), False) | {1017: True}
 
 
-def __getattr__(name: str) -> Any:
-    """Return a name of the driver, or else a constant or function of `sqlite3`."""
-    if name.startswith("__"):  # with its __path__, imports would find the modules of `sqlite3`
-        raise AttributeError(name)
-    return getattr(pyrqlite if name in pyrqlite.__all__ else sqlite3, name)
-
-
-class Cursor(pyrqlite.Cursor):
-    """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
-
-    _connection: Connection
-
-    def _result(self) -> Sequence[Any]:
-        self._check_open()
-        return self._rows or ()
-
-    def _execute(self, operation: str | Template, parameters: Any, *arguments: Any) -> Any:
-        text = operation if isinstance(operation, str) else bind_template(operation)[0]
-        self._connection._call_trace(text)
-        lastrowid = self._rowid
-        yield from super()._execute(operation, _without_nan(parameters), *arguments)
-        if lastrowid is not None and parse(text).verb not in ("INSERT", "REPLACE"):
-            self._rowid = lastrowid  # in `sqlite3` it stays until the next INSERT
-        return self
-
-    def _executemany(self, operation: str, rows: Iterable[Any], *arguments: Any) -> Any:
-        self._connection._call_trace(operation)
-        return super()._executemany(operation, map(_without_nan, rows), *arguments)
-
-    def _executescript(self, script: str) -> Any:
-        connection = self._connection
-        is_open = connection.in_transaction or not connection.autocommit
-        if is_open and connection.autocommit != LEGACY_TRANSACTION_CONTROL:
-            return self._execute_in_transaction(script)
-        connection._call_trace(script)
-        return super()._executescript(script)
-
-    def _execute_in_transaction(self, script: str) -> Flow[Self]:
-        """Run a script as a part of the transaction. Only LEGACY_TRANSACTION_CONTROL commits before a script."""
-        self._begin(script, {})
-        cursor = self._connection.cursor()  # nobody sees the results
-        for statement in split(script):
-            yield from cursor._execute(statement, None, {})
-        return self
-
-    def fetchone(self) -> Any:
-        """Return the next row, or None if there is none."""
-        return next(iter(self.fetchmany(1)), None)
-
-    def _make_rows(self, rows: list[Any]) -> list[Any]:
-        decode = self._connection.text_factory
-        if decode is not str:
-            rows = [
-                tuple(decode(value.encode()) if isinstance(value, str) else value for value in row)
-                for row in rows
-            ]
-        if self.row_factory is sqlite3.Row:  # it takes no cursor but its own
-            return [pyrqlite.Row(self, row) for row in rows]
-        return super()._make_rows(rows)
-
-
-class Connection(pyrqlite.Connection):
+class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]  # all methods are the driver's
     """The driver's connection, with the methods that only `sqlite3` has."""
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
+    # These hide those of the C part.
+    row_factory: Any = None
+    text_factory: Callable[[bytes], Any] = str
 
     def __init__(
         self,
-        database: str | bytes | os.PathLike[str],
+        database: DatabaseName,
         timeout: float = 5.0,
         detect_types: int = 0,
         isolation_level: str | None = "",
-        *,
+        check_same_thread: bool = True,
+        factory: object = None,
+        cached_statements: int = 128,
         uri: bool = False,
+        *,
         autocommit: int = LEGACY_TRANSACTION_CONTROL,
         **options: Any,
     ) -> None:
         """Open the connection: `connect` describes the arguments."""
+        init_connection(self)
         if autocommit not in (True, False, LEGACY_TRANSACTION_CONTROL):
             raise ValueError(
                 "autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL"
             )
+        target = open_target(database, uri)
         # A program for a file does not expect that the outcome of a write can be unknown.
-        options = {"exactly_once": True, **options}
-        target, is_read_only = _target(database, uri)
+        options = {"exactly_once": True, "password": target.password, **options}
         if autocommit != LEGACY_TRANSACTION_CONTROL:
             isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either
         super().__init__(
             make_options(
-                target,
+                target.name,
                 lock_timeout=timeout,
                 detect_types=detect_types,
                 isolation_level=isolation_level,
@@ -148,11 +93,37 @@ class Connection(pyrqlite.Connection):
                 **options,
             )
         )
-        self.text_factory: Callable[[bytes], Any] = str
+        self.text_factory = str
+        self._path = target.path
         self._trace: Callable[[str], object] | None = None
-        if is_read_only:
+        self._functions, self._copies = Functions(), Copies()
+        self._checks, self._interrupts = Checks(), Interrupts()
+        self._config = {**_HARMLESS}
+        if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
         self.session.has_sqlite3_interface = True
+
+    def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
+        """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
+        if factory is None:
+            return super().cursor(None, *arguments, **options)  # type: ignore[call-overload]
+        from pyrqlite._compat.facade import make_cursor  # it imports this module
+
+        return make_cursor(self, self, factory)
+
+    def commit(self) -> None:
+        """Apply the open transaction. The errors are those of `pyrqlite.Connection.commit`."""
+        self._allow_end("COMMIT")
+        super().commit()
+
+    def rollback(self) -> None:
+        """Roll back the open transaction."""
+        self._allow_end("ROLLBACK")
+        super().rollback()
+
+    def _allow_end(self, verb: str) -> None:
+        if self.in_transaction:
+            self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
 
     @property
     def total_changes(self) -> int:
@@ -175,9 +146,6 @@ class Connection(pyrqlite.Connection):
             with suppress(Exception):  # as in `sqlite3`
                 self._trace(statement)
 
-    def interrupt(self) -> None:
-        """Do nothing: a statement ends after the time that the options `timeout` and `deadline` give it."""
-
     # Copies of the database
 
     @contextmanager
@@ -196,17 +164,10 @@ class Connection(pyrqlite.Connection):
     @contextmanager
     def _copy(self) -> Iterator[Path]:
         """Copy the database to a temporary file, without the tables of the driver."""
-        import apsw
+        from pyrqlite._move.files import make_plain
 
         with self._backup_file() as file:
-            with closing(apsw.Connection(file)) as copy:
-                own = copy.execute(
-                    "SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'trigger') "
-                    "AND substr(name, 1, ?) = ? ORDER BY type DESC",
-                    (len(pyrqlite.INTERNAL_PREFIX), pyrqlite.INTERNAL_PREFIX),
-                )
-                for kind, name in list(own):
-                    copy.execute(f"DROP {kind} {pyrqlite.quote_name(name)}")
+            make_plain(file)
             yield Path(file)
 
     def backup(self, target: Any, **options: Any) -> None:
@@ -215,16 +176,10 @@ class Connection(pyrqlite.Connection):
         Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup` and `Admin.load`.
         """
         # The standard library only copies pages here: its SQLite may be too old to read the schema.
-        with self._copy() as file, closing(sqlite3.connect(file)) as copy:
-            if not isinstance(target, pyrqlite.Connection):
-                copy.backup(target, **options)
-                return
-            image_file = file.with_name("image.db")
-            with closing(sqlite3.connect(image_file)) as image:
-                copy.backup(image, **options)
-            target.admin.load(image_file)
+        with self._copy() as file, closing(StandardConnection(file)) as copy:
+            copy_pages(copy, target, options)
 
-    def iterdump(self, *, filter: str | None = None) -> Iterator[str]:
+    def iterdump(self, *, filter: str | None = None) -> Generator[str, None, None]:
         """Yield the statements that make the same database. `filter` is a LIKE pattern for names.
 
         Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
@@ -234,19 +189,21 @@ class Connection(pyrqlite.Connection):
         with self._backup_file() as file:
             yield from dump(file, like=filter or "%")
 
-    def serialize(self) -> bytes:
+    def serialize(self, *, name: str = "main") -> bytes:
         """Return the database as the bytes of a SQLite file.
 
         Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
         """
+        _check_main(name)
         with self._copy() as file:
             return file.read_bytes()
 
-    def deserialize(self, data: bytes) -> None:
+    def deserialize(self, data: Any, /, *, name: str = "main") -> None:
         """Replace the database by the bytes of a SQLite file, for all clients.
 
         Raises ProgrammingError if a transaction is open, and the errors of `Admin.load`.
         """
+        _check_main(name)
         self.admin.load(io.BytesIO(data))
 
     def getlimit(self, category: int, /) -> int:
@@ -259,42 +216,94 @@ class Connection(pyrqlite.Connection):
         """Return the limit, and do not change it: it belongs to the server."""
         return self.getlimit(category)
 
-    # The server runs the SQL, so it cannot call Python. A program may still register what it never uses.
+    if sys.version_info >= (3, 12):
 
-    def create_function(self, name: str, narg: int, func: Any, **options: Any) -> None:
-        """Do nothing. A statement that calls the function fails with "no such function"."""
+        def getconfig(self, op: int, /) -> bool:
+            """Return an option of `setconfig`; ValueError if there is none."""
+            if op in _PRAGMAS:
+                return bool(pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]}").fetchone()[0])
+            if op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
+                return self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL]
+            if op not in _FIXED and op not in self._config:
+                raise ValueError(f"unknown config 'op': {op}")
+            return (_FIXED | self._config)[op]
+
+        def setconfig(self, op: int, enable: bool = True, /) -> bool:
+            """Set an option such as `SQLITE_DBCONFIG_DQS_DML`. Those that only tune or protect a file do nothing.
+
+            Raises NotSupportedError if the server would have to change, and ValueError if there is no such option.
+            """
+            enable = bool(enable)
+            if op in _PRAGMAS:
+                pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]} = {enable:d}")
+            elif op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
+                self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL] = enable
+            elif op in self._config:
+                self._config[op] = enable
+            elif self.getconfig(op) != enable:
+                raise pyrqlite.NotSupportedError(
+                    f"the option {op} is the same for all clients of a cluster: leave it as it is"
+                )
+            return enable
+
+    # What calls the program
+
+    def create_function(
+        self, name: str, narg: int, func: Any, *, deterministic: bool = False
+    ) -> None:
+        """Define a function for queries, which then run in the client. With None for `func`, remove it.
+
+        A statement raises OperationalError if it uses the function on too many rows, or to change rows.
+        """
+        self._define(name, narg, Function("scalar", func, deterministic))
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: Any) -> None:
-        """Do nothing. A statement that calls the function fails with "no such function"."""
+        """Define an aggregate function for queries, within the limits of `create_function`."""
+        self._define(name, n_arg, Function("aggregate", aggregate_class))
 
-    def create_window_function(self, name: str, num_params: int, aggregate_class: Any) -> None:
-        """Do nothing. A statement that calls the function fails with "no such function"."""
+    def create_window_function(self, name: str, num_params: int, aggregate_class: Any, /) -> None:
+        """Define a window function for queries, within the limits of `create_function`."""
+        self._define(name, num_params, Function("window", aggregate_class))
 
-    def create_collation(self, name: str, callback: Any) -> None:
-        """Do nothing. A statement that uses the collation fails with "no such collation sequence"."""
+    def create_collation(self, name: str, callback: Any, /) -> None:
+        """Define a collation for queries, within the limits of `create_function`."""
+        if callback is not None and not callable(callback):
+            raise TypeError("parameter must be callable")
+        self._define(name, None, Function("collation", callback))
 
-    def enable_load_extension(self, enable: bool) -> None:
+    def _define(self, name: str, count: int | None, function: Function) -> None:
+        self.session  # noqa: B018  (raises on a closed connection)
+        self._functions = self._functions.replace(name, count, function)
+
+    def set_authorizer(self, authorizer_callback: Authorizer | None) -> None:
+        """Have a function allow or deny the actions of each statement. That costs one more read for each.
+
+        A statement raises NotSupportedError if the function answers SQLITE_IGNORE and it is not a query.
+        """
+        self.session  # noqa: B018
+        self._checks.authorizer = authorizer_callback
+
+    def set_progress_handler(self, progress_handler: Callable[[], Any] | None, n: int) -> None:
+        """Have a function called while a statement waits for the server. If it returns True, that `interrupt`s.
+
+        It is called after the time that SQLite takes for `n` instructions, but at most 100 times a second.
+        """
+        self.session  # noqa: B018
+        self._interrupts.handler = progress_handler if n > 0 else None
+        self._interrupts.instructions = n
+
+    def interrupt(self) -> None:
+        """Let the statements that other threads run now raise OperationalError. A write that was sent goes on."""
+        self.session  # noqa: B018
+        self._interrupts.calls += 1
+
+    def enable_load_extension(self, enable: bool, /) -> None:
         """Do nothing: rqlited loads extensions when it starts, with -extensions-path."""
 
-    def load_extension(self, name: str, **options: Any) -> None:
+    def load_extension(self, name: str, /, **options: Any) -> None:
         """Do nothing: rqlited loads extensions when it starts, with -extensions-path."""
 
-    def set_authorizer(self, authorizer_callback: Any) -> None:
-        """Raise NotSupportedError for a function: the server cannot ask it."""
-        if authorizer_callback is not None:
-            raise pyrqlite.NotSupportedError(
-                "the server cannot ask a function of this program: give the user of the connection only the "
-                "permission query"
-            )
-
-    def set_progress_handler(self, progress_handler: Any, n: int) -> None:
-        """Raise NotSupportedError for a function: the server cannot call it."""
-        if progress_handler is not None:
-            raise pyrqlite.NotSupportedError(
-                "the server cannot call a function of this program: limit the time with the option deadline"
-            )
-
-    def blobopen(self, table: str, column: str, row: int, **options: Any) -> None:
+    def blobopen(self, table: str, column: str, row: int, /, **options: Any) -> NoReturn:
         """Raise NotSupportedError: a value is read and written as a whole."""
         raise pyrqlite.NotSupportedError(
             "a blob cannot be opened on a cluster: read it with SELECT, a part of it with substr(), and write it "
@@ -302,64 +311,18 @@ class Connection(pyrqlite.Connection):
         )
 
 
-def connect(
-    database: str | bytes | os.PathLike[str],
-    timeout: float = 5.0,
-    detect_types: int = 0,
-    isolation_level: str | None = "",
-    check_same_thread: bool = True,
-    factory: Callable[..., Connection] = Connection,
-    cached_statements: int = 128,
-    uri: bool = False,
-    *,
-    autocommit: int = LEGACY_TRANSACTION_CONTROL,
-    **options: Any,
-) -> Connection:
-    """Open a connection as `sqlite3.connect` does.
-
-    `database` is the URL of a cluster (`http://host:4001`), or the path of a file, which a server in this process
-    then uses. `timeout` is how many seconds a writer waits for others. `check_same_thread` and `cached_statements`
-    have no effect. `options` are those of `pyrqlite.connect`; `exactly_once` is True by default.
-    """
-    return factory(
-        database,
-        timeout=timeout,
-        detect_types=detect_types,
-        isolation_level=isolation_level,
-        uri=uri,
-        autocommit=autocommit,
-        **options,
-    )
+def _check_main(name: str) -> None:
+    if name.lower() != "main":
+        raise pyrqlite.OperationalError(f"unknown database {name}")
 
 
-def _without_nan(parameters: Any) -> Any:
-    """Return parameters with None in place of NaN: `sqlite3` stores NULL."""
-    if type(parameters) is dict:
-        return dict(zip(parameters, _without_nan([*parameters.values()]), strict=True))
-    if not isinstance(parameters, (tuple, list)):
-        return parameters
-    is_nan = [isinstance(value, float) and value != value for value in parameters]
-    if True not in is_nan:
-        return parameters
-    return [None if nan else value for nan, value in zip(is_nan, parameters, strict=True)]
-
-
-def _target(database: str | bytes | os.PathLike[str], uri: bool) -> tuple[str, bool]:
-    """Return what `pyrqlite.connect` calls this database, and whether it is only to be read."""
-    name = os.fsdecode(database) or ":memory:"
-    if name.lower().startswith(("http://", "https://")) or name.startswith(":memory:"):
-        return name, False
-    if not (uri and name.startswith("file:")):
-        return f"file:{name.removeprefix('file:')}", False
-    path, _, query = name.removeprefix("file:").partition("?")
-    path = unquote(path.partition("#")[0])
-    if path.startswith("//"):
-        path = path[path.index("/", 2) :]
-    wanted: Mapping[str, list[str]] = parse_qs(query)
-    if wanted.get("mode") == ["memory"] or path == ":memory:":
-        is_shared = wanted.get("cache") == ["shared"]
-        name = path.removeprefix(":memory:") or "shared"
-        return f":memory:{name}" if is_shared else ":memory:", False
-    if wanted.get("mode") in (["ro"], ["rw"]) and not os.path.exists(path):
-        raise pyrqlite.OperationalError("unable to open database file")
-    return f"file:{path}", wanted.get("mode") == ["ro"]
+def copy_pages(source: StandardConnection, target: Any, options: Mapping[str, Any]) -> None:
+    """Copy the database of a standard connection to that of any connection."""
+    if not isinstance(target, pyrqlite.Connection):
+        StandardConnection.backup(source, target, **options)
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "image.db")
+        with closing(StandardConnection(file)) as image:
+            StandardConnection.backup(source, image, **options)
+        target.admin.load(file)

@@ -11,7 +11,7 @@ import apsw
 
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite.admin._files import SourceFile, inspect_source, temporary_file
+from pyrqlite.admin._files import SourceFile, inspect_source, open_database, temporary_file
 from pyrqlite.errors import OperationalError
 
 
@@ -28,6 +28,12 @@ def has_wal(path: str) -> bool:
     """Return whether a WAL beside the file may hold a part of its data."""
     wal = f"{os.path.realpath(path)}-wal"
     return os.path.exists(wal) and os.path.getsize(wal) > 0 and os.path.getsize(path) > 0
+
+
+def has_tables(path: str) -> bool:
+    """Return whether a SQLite file may have tables. It is only read, and no file is made beside it."""
+    with sqlite_errors(f"read {path}"), open_database(path) as database:
+        return has_wal(path) or bool(database.execute("SELECT count(*) FROM sqlite_schema").get)
 
 
 @contextmanager

@@ -43,6 +43,7 @@ NOT_RUN = {
 RUN_ELSEWHERE = {
     "pyrqlite cluster": "tests/integration/test_local_cluster.py",
     "python examples/demo.py": "tests/integration/test_installation.py",
+    "pyrqlite run --database app.db=http://node1": "tests/compat/test_redirect.py",
     "harlequin ": "test_harlequin",
     "curl -X DELETE http://host1": "test_repair",
     "curl -X POST http://host1": "test_repair",
@@ -73,6 +74,7 @@ OTHER_BLOCKS = [
     ("logs-and-traces.md", "text", "not run: an example of a log"),
     ("replicas.md", "text", "not run: an example of a report"),
     ("replicas.md", "text", "not run: one line of a report"),
+    ("sqlite3.md", "py", "tests/compat/test_redirect.py"),
     ("three-nodes.md", "ini", "test_cluster_pages.py"),
     ("three-nodes.md", "text", "not run: an example of output"),
     ("tls-and-users.md", "json", "test_cluster_pages.py"),

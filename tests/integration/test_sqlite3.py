@@ -32,7 +32,8 @@ def test_a_program(server: RunningServer) -> None:
     connection.execute("PRAGMA journal_mode = WAL")
     connection.create_function("twice", 1, lambda value: value * 2, deterministic=True)
     connection.executescript("PRAGMA synchronous = OFF; CREATE TABLE t (a, day DATE)")
-    for statement in ("ALTER TABLE t ADD COLUMN a", "SELECT twice(1)"):
+    assert connection.execute("SELECT twice(1)").fetchone()["twice(1)"] == 2
+    for statement in ("ALTER TABLE t ADD COLUMN a", "SELECT thrice(1)"):
         with pytest.raises(standard.OperationalError, match=r"duplicate column|no such function"):
             connection.execute(statement)
     with connection:
@@ -158,19 +159,9 @@ def test_copies(connection: sqlite3.Connection) -> None:
     twin.close()
 
 
-@pytest.mark.parametrize(
-    ("call", "advice"),
-    [
-        (lambda c: c.blobopen("t", "a", 1), "substr"),
-        (lambda c: c.set_authorizer(lambda *_: 0), "permission"),
-        (lambda c: c.set_progress_handler(lambda: 0, 100), "deadline"),
-    ],
-)
-def test_what_cannot_be_says_what_to_do(
-    connection: sqlite3.Connection, call: Any, advice: str
-) -> None:
-    with pytest.raises(NotSupportedError, match=advice):
-        call(connection)
+def test_a_blob_cannot_be_opened(connection: sqlite3.Connection) -> None:
+    with pytest.raises(NotSupportedError, match="substr"):
+        connection.blobopen("t", "a", 1)
 
 
 def test_names_of_databases(tmp_path: Path) -> None:
@@ -213,12 +204,6 @@ def test_every_import_finds_the_driver() -> None:
     assert names["connect"] is names["dbapi2"].connect is sqlite3.connect
     assert names["OperationalError"] is sqlite3.OperationalError
     assert not hasattr(sqlite3, "__path__")
-
-
-def test_a_function_of_the_program_says_what_to_do(connection: sqlite3.Connection) -> None:
-    connection.create_function("twice", 1, lambda value: value * 2)
-    with pytest.raises(sqlite3.OperationalError, match="cannot call Python"):
-        connection.execute("SELECT twice(1)")
 
 
 def test_settings(connection: sqlite3.Connection) -> None:

@@ -132,6 +132,15 @@ def test_nothing_imports_the_layer_for_version_2() -> None:
     assert users <= {f"pyrqlite/{name}.py" for name in names}
 
 
+def test_the_core_does_not_import_the_layer_for_sqlite3() -> None:
+    users = {
+        named(file)
+        for file in {*files("pyrqlite")} - {*files("pyrqlite/_compat")}
+        if any(module.startswith("pyrqlite._compat") for module, _ in imports(file))
+    }
+    assert users == {"pyrqlite/sqlite3.py", "pyrqlite/_cli/run.py"}
+
+
 def test_pytest_belongs_to_the_plugin_alone() -> None:
     users = [
         file.name

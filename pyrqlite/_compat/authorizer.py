@@ -1,0 +1,132 @@
+"""Enforce what SQLite checks when it compiles a statement: an authorizer, and the ban on texts in double quotes.
+
+The client's SQLite compiles the statement for a copy of the schema. Only then does the server get it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite._compat.functions import Functions
+from pyrqlite._compat.workspace import Copies, schema_of
+from pyrqlite._engine.session import Session
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import DatabaseError, NotSupportedError
+
+if TYPE_CHECKING:
+    from pyrqlite._compat.local_copy import Authorizer
+
+_ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
+
+
+class Checks:
+    """What a connection demands of its statements."""
+
+    def __init__(self) -> None:
+        self.authorizer: Authorizer | None = None
+        # Whether "x" is a text if there is no such column: in definitions, and in other statements.
+        self.has_quoted_texts = {True: True, False: True}
+        self._copies = Copies()
+
+    @property
+    def has_any(self) -> bool:
+        """Whether statements are checked."""
+        return self.authorizer is not None or not all(self.has_quoted_texts.values())
+
+    def ask(self, action: int, *names: Any) -> int:
+        """Return the answer of the authorizer. As in `sqlite3`, an error is a denial."""
+        if self.authorizer is None:
+            return sqlite3.SQLITE_OK
+        try:
+            answer = self.authorizer(action, *names)
+        except Exception:
+            return sqlite3.SQLITE_DENY
+        return answer if isinstance(answer, int) and answer in _ANSWERS else sqlite3.SQLITE_DENY
+
+    def allow(self, action: int, first: str, second: str | None = None) -> None:
+        """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
+        if self.ask(action, first, second, None, None) != sqlite3.SQLITE_OK:
+            from pyrqlite._compat.local_copy import not_authorized
+
+            raise not_authorized()
+
+    def check(self, session: Session, statement: Statement, functions: Functions) -> Flow[bool]:
+        """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
+        if not self.has_quoted_texts[statement.kind is StatementKind.DEFINITION]:
+            yield from self._check_quotes(session, statement, functions)
+        if self.authorizer is None or statement.kind is StatementKind.EMPTY:
+            return False
+        is_hidden = yield from self._authorize(session, statement, functions)
+        if is_hidden and statement.kind is not StatementKind.READ:
+            raise NotSupportedError(
+                "the authorizer has answered SQLITE_IGNORE, which the driver can follow only in a query: "
+                "answer SQLITE_OK or SQLITE_DENY"
+            )
+        return is_hidden
+
+    def _authorize(
+        self, session: Session, statement: Statement, functions: Functions
+    ) -> Flow[bool]:
+        answers = set()
+
+        def record(action: int, *names: Any) -> int:
+            answers.add(answer := self.ask(action, *names))
+            is_allowed_pragma = action == sqlite3.SQLITE_PRAGMA and answer == sqlite3.SQLITE_OK
+            return (
+                sqlite3.SQLITE_IGNORE if is_allowed_pragma else answer
+            )  # to compile it is to run it
+
+        # SQLite asks for these only when they run.
+        for table in statement.tree.walk(tree.Table):
+            if table.name.folded.startswith("pragma_"):
+                self.allow(sqlite3.SQLITE_PRAGMA, table.name.folded.removeprefix("pragma_"))
+        schema = yield from schema_of(session, is_confirmed=True)
+        with self._copies.take(session, schema, functions) as copy:
+            unread = [
+                each for each in copy.copy.missing if _may_matter(each.name, each.table, statement)
+            ]
+            if unread:
+                raise NotSupportedError(
+                    f"the client's SQLite cannot read {unread[0].name}, so it cannot ask the authorizer: "
+                    "remove that with set_authorizer(None), and limit the permissions of the user"
+                )
+            if statement.kind in (StatementKind.READ, StatementKind.WRITE):
+                copy.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server
+            copy.compile(statement, record)
+        return sqlite3.SQLITE_IGNORE in answers
+
+    def _check_quotes(
+        self, session: Session, statement: Statement, functions: Functions
+    ) -> Flow[None]:
+        import apsw
+
+        names = (each.name for each in statement.tree.walk(tree.Reference) if not each.table)
+        if all(name.quote != '"' for name in names):
+            return
+        options = (apsw.SQLITE_DBCONFIG_DQS_DDL, apsw.SQLITE_DBCONFIG_DQS_DML)
+        for is_confirmed in (False, True):  # another client may have added the column
+            schema = yield from schema_of(session, is_confirmed=is_confirmed)
+            with self._copies.take(session, schema, functions) as copy:
+                for option, is_on in zip(options, self.has_quoted_texts.values(), strict=True):
+                    copy.sqlite.config(option, int(is_on))
+                try:
+                    copy.compile(statement)
+                    return
+                except DatabaseError as error:
+                    message = str(error)
+                finally:
+                    for option in options:
+                        copy.sqlite.config(option, 1)
+        if message.startswith("no such column"):  # the server words all other errors
+            raise statement_error(message)
+
+
+def _may_matter(name: str, table: str, statement: Statement) -> bool:
+    """Return whether an object that the copy lacks may take part. A query would fail without it."""
+    if statement.kind is StatementKind.WRITE and name != table:
+        return True  # a trigger or an index, which any write may reach
+    return any(each.text.lower() == name.lower() for each in statement.tree.walk(tree.Name))

@@ -1,0 +1,116 @@
+"""The one query that fetches all rows which another query can touch. It is pure.
+
+The scans are those of a transaction's workspace. Here the server also follows their links, by subqueries. So the
+rows are of one moment, and the query is an ordinary read: it sees own writes, and a commit validates it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._compat.rewrite import NamedValues, add_value
+from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
+from pyrqlite._plan.clauses import has_subquery
+from pyrqlite._plan.overrides import operations_in
+from pyrqlite._plan.workspace.alike import check_alike
+from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer
+from pyrqlite._plan.workspace.plan import layouts_of
+from pyrqlite._plan.workspace.scans import Link, Scan, Scans, Scope, ScopeEntry
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement, parse_once
+
+
+class Fetch(NamedTuple):
+    """A query of one row. Each value has the packed rows of a layout, or is NULL if they are too many."""
+
+    statement: Statement
+    layouts: Sequence[Layout]
+
+
+def plan_fetch(
+    query: Statement,
+    values: NamedValues,
+    schema: Schema,
+    *,
+    local_names: frozenset[str] | None,
+    long_reals: bool,
+) -> Fetch | None:
+    """Return the fetch for a query with named values, and add its own to them; None if it needs no rows.
+
+    The server evaluates no condition with one of the `local_names`; with None, none at all. Raises NeedsServer.
+    """
+
+    class QueryScans(_QueryScans):
+        names = local_names or frozenset()
+
+    try:
+        scans = QueryScans(query.tree, query.text, schema, layouts_of(schema).__getitem__).all
+    except RecursionError:
+        raise NeedsServer("its queries are nested too deeply") from None
+    if local_names is None:
+        scans = [Scan(scan.layout) for scan in scans]
+    given = [values[name or ""] for name in query.placeholders.names]
+
+    def cover(scan: Scan) -> Cover:
+        conditions = [scan.condition] if scan.condition else []
+        for name, term in scan.terms.items():
+            if isinstance(term, Link):
+                among = f"SELECT {quote_name(term.column)} FROM {cover(term.scan).source}"
+            else:
+                among = ",".join(add_value(values, each.value(given)) for each in term)
+            conditions.append(f"{quote_name(name)} IN ({among})")
+        head = "" if scan.condition or not conditions else "WHERE "
+        return Cover(scan.layout.name, condition=head + " AND ".join(conditions))
+
+    covers = {cover(scan): scan.layout for scan in scans}
+    covers = {
+        each: layout
+        for each, layout in covers.items()
+        if not each.condition or Cover(each.table) not in covers
+    }
+    if not covers:
+        return None
+    parts = (
+        f"({layout.fetch_query(each, LARGEST_LIMITS, long_reals=long_reals)}) AS r"
+        for each, layout in covers.items()
+    )
+    return Fetch(parse_once(f"SELECT {', '.join(parts)}"), [*covers.values()])
+
+
+class _QueryScans(Scans):
+    """The scans of a query that only the client can run, so that it need not run alike on the server."""
+
+    names: frozenset[str]
+
+    def _check(self, node: tree.Node) -> None:
+        if isinstance(node, tree.Unknown):
+            raise NeedsServer("the driver cannot read its syntax")
+
+    def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
+        """Allow them: all rows come with those of the server."""
+
+    def _add_condition(
+        self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
+    ) -> None:
+        """Let the server apply those parts of WHERE that it understands."""
+        parts = [
+            f"({self._text[part.start : part.stop]})"
+            for part in tree.conjuncts(where)
+            if self._is_for_server(part, scope)
+        ]
+        if parts and source.scan is not None:
+            source.scan.condition = f"AS {quote_name(source.alias)} WHERE {' AND '.join(parts)}"
+
+    def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
+        try:
+            check_alike(condition)
+        except NeedsServer:
+            return False
+        return (
+            self.names.isdisjoint(operations_in(condition))
+            and not has_subquery(condition)
+            and all(scope.resolve(each) is not None for each in condition.walk(tree.Reference))
+        )

@@ -1,0 +1,83 @@
+"""The names of databases that `sqlite3.connect` takes, and which files are redirected to a cluster."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import NamedTuple
+from urllib.parse import parse_qs, unquote
+
+from pyrqlite.errors import OperationalError
+
+DatabaseName = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+
+
+class Route(NamedTuple):
+    """Where a redirected file is."""
+
+    url: str
+    password: str | None
+    marker: str  # a file that the first process to open it deletes
+
+
+# By the real paths of the files.
+routes: dict[str, Route] = {}
+
+
+class Target(NamedTuple):
+    """What a connection opens."""
+
+    name: str  # for `pyrqlite.connect`
+    is_read_only: bool = False
+    # If a file is redirected:
+    path: str | None = None
+    password: str | None = None
+
+
+def redirected_path(database: DatabaseName) -> str | None:
+    """Return the real path of a file that is redirected; None for any other database."""
+    if not routes:
+        return None
+    name = os.fsdecode(database)
+    # Many builds of SQLite read a URI even without uri=True.
+    path, options = _split_uri(name) if name.startswith("file:") else (name, {})
+    if path in ("", ":memory:") or options.get("mode") == "memory":
+        return None
+    path = os.path.realpath(path)
+    return path if path in routes else None
+
+
+def open_target(database: DatabaseName, uri: bool) -> Target:
+    """Return what a name means. Raises OperationalError if it asks for a file that is missing."""
+    name = os.fsdecode(database) or ":memory:"
+    if name.lower().startswith(("http://", "https://")) or name.startswith(":memory:"):
+        return Target(name)
+    redirected = redirected_path(name)
+    is_uri = name.startswith("file:") and (uri or redirected is not None)
+    path, options = _split_uri(name) if is_uri else (name.removeprefix("file:"), {})
+    is_read_only = options.get("mode") == "ro" or options.get("immutable") == "1"
+    if redirected is not None:
+        url, password, marker = routes[redirected]
+        with suppress(FileNotFoundError):
+            os.remove(marker)
+        make_placeholder(redirected)
+        return Target(url, is_read_only, redirected, password)
+    if options.get("mode") == "memory" or path == ":memory:":
+        name = path.removeprefix(":memory:") or "shared"
+        return Target(f":memory:{name}" if options.get("cache") == "shared" else ":memory:")
+    if options.get("mode") in ("ro", "rw") and not os.path.exists(path):
+        raise OperationalError("unable to open database file")
+    return Target(f"file:{path}", is_read_only)
+
+
+def make_placeholder(path: str) -> None:
+    """Make an empty file if there is none, as SQLite does: programs ask whether their database exists."""
+    with suppress(OSError), open(path, "x"):  # it exists, or the folder is not ours
+        pass
+
+
+def _split_uri(name: str) -> tuple[str, dict[str, str]]:
+    path, _, query = name.removeprefix("file:").partition("#")[0].partition("?")
+    if path.startswith("//"):  # the host is empty, or localhost
+        path = "/" + path[2:].partition("/")[2]
+    return unquote(path), {key: values[-1] for key, values in parse_qs(query).items()}

@@ -1,0 +1,173 @@
+"""Let the standard `sqlite3` open a cluster in place of chosen files, in this process and in its children.
+
+Children get the routes in an environment variable. `startup/sitecustomize.py`, which Python finds on PYTHONPATH,
+reads it.
+"""
+
+from __future__ import annotations
+
+import _sqlite3
+import atexit
+import json
+import os
+import shlex
+import sqlite3
+import sys
+import tempfile
+from contextlib import closing, suppress
+from functools import cache
+from typing import Any, Self
+
+import pyrqlite
+from pyrqlite._compat import facade
+from pyrqlite._compat.paths import DatabaseName, Route, make_placeholder, redirected_path, routes
+from pyrqlite._compat.standard import StandardConnection, StandardCursor, standard_connect
+from pyrqlite.errors import InterfaceError, OperationalError
+
+_VARIABLE = "PYRQLITE_REDIRECTS"
+_STARTUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "startup")
+_PLACE_OF_FACTORY = 4  # among the arguments after the database
+
+
+class Redirection:
+    """A file that is redirected. It ends with its `with` block, by `close`, or with the process."""
+
+    def __init__(self, path: DatabaseName, url: str, password: str | None = None) -> None:
+        self._path, self._pid = os.path.realpath(os.fsdecode(path)), os.getpid()
+        if not url.lower().startswith(("http://", "https://")):
+            raise InterfaceError(
+                "a file is redirected to a cluster: begin its URL with http:// or https://"
+            )
+        if self._path in routes or any(route.url == url for route in routes.values()):
+            raise InterfaceError(
+                f"{self._path} or its cluster is redirected already: a cluster holds one database"
+            )
+        with closing(pyrqlite.connect(url, password=password, autocommit=True)) as connection:
+            scheme = connection.options.scheme
+            cluster = f"{scheme}://{','.join(node.netloc for node in connection.options.nodes())}"
+            _check_data(self._path, connection, cluster)
+        self._version = _version_of(self._path)
+        descriptor, self._marker = tempfile.mkstemp(prefix="pyrqlite-")
+        os.close(descriptor)
+        routes[self._path] = Route(url, password, self._marker)
+        _publish()
+        atexit.register(self.close)
+        _say(f"{self._path} is redirected to {cluster}")
+
+    def close(self) -> None:
+        """End the redirection; open connections stay on the cluster. Warn if nobody has opened the path."""
+        atexit.unregister(self.close)
+        if os.getpid() == self._pid and self._path in routes:
+            del routes[self._path]
+            _publish()
+            self.report()
+
+    def report(self) -> None:
+        """Warn of what shows that the program's data is not on the cluster.
+
+        :meta private:
+        """
+        with suppress(FileNotFoundError):
+            os.remove(self._marker)
+            _say(
+                f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
+                "cluster: check the path"
+            )
+        if _version_of(self._path) != self._version:
+            _say(
+                f"warning: {self._path} has changed, so some data may not be on the cluster: another library "
+                "than sqlite3 has written it, or ATTACH, or a process without this environment"
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _say(message: str) -> None:
+    print(f"pyrqlite: {message}", file=sys.stderr, flush=True)
+
+
+def _version_of(path: str) -> tuple[int, int] | None:
+    """Return what a write to the file changes; None if it is empty or missing."""
+    with suppress(OSError):
+        if (status := os.stat(path)).st_size:
+            return status.st_size, status.st_mtime_ns
+    return None
+
+
+def _check_data(path: str, connection: pyrqlite.Connection, cluster: str) -> None:
+    """Raise OperationalError if the program would begin anew, although its file has data."""
+    from pyrqlite._move.files import has_tables
+    from pyrqlite._move.preflight import existing_tables
+
+    if existing_tables(connection):
+        make_placeholder(path)
+    elif _version_of(path) and has_tables(path):
+        raise OperationalError(
+            f"{path} has data, and the cluster has none. Move it in first: "
+            f"pyrqlite load {cluster} {shlex.quote(path)}"
+        )
+
+
+def _publish() -> None:
+    """Bring `sqlite3` and the environment up to date with the routes."""
+    _patch()
+    others = [
+        each for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each != _STARTUP
+    ]
+    folders = ([_STARTUP] if routes else []) + ([] if others == [""] else others)
+    for name, value in (
+        (_VARIABLE, routes and json.dumps(routes)),
+        ("PYTHONPATH", os.pathsep.join(folders)),
+    ):
+        if value:
+            os.environ[name] = value
+        else:
+            os.environ.pop(name, None)
+
+
+def inherit() -> None:
+    """Take the routes of the parent process."""
+    routes.update({path: Route(*each) for path, each in json.loads(os.environ[_VARIABLE]).items()})
+    _patch()
+
+
+def _patch() -> None:
+    for module in (_sqlite3, sqlite3.dbapi2, sqlite3):
+        vars(module).update(_REDIRECTING if routes else _STANDARD)
+
+
+def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
+    """Open a connection, as `sqlite3.connect` does: to a cluster if the file is redirected."""
+    if len(arguments) > _PLACE_OF_FACTORY:
+        factory = arguments[_PLACE_OF_FACTORY]
+    else:
+        factory = options.get("factory", StandardConnection)
+    if factory is StandardConnection or redirected_path(database) is not None:
+        factory = facade.with_stand_in(factory, facade.Connection)
+    return factory(database, *arguments, **options)
+
+
+_STANDARD = {
+    "connect": standard_connect,
+    "Connection": StandardConnection,
+    "Cursor": StandardCursor,
+}
+_REDIRECTING = {"connect": _connect, "Connection": facade.Connection, "Cursor": facade.Cursor}
+
+
+@cache
+def guard_files() -> None:
+    """Keep modules from a redirected file which have taken `connect` from `sqlite3` before."""
+    sys.addaudithook(_refuse_file)
+
+
+def _refuse_file(event: str, arguments: tuple[Any, ...]) -> None:
+    if event == "sqlite3.connect" and (path := redirected_path(arguments[0])):
+        raise OperationalError(
+            f"{path} is redirected, but this module has taken its names from sqlite3 before that: call "
+            "redirect() before you import it, or start the program with `pyrqlite run`"
+        )

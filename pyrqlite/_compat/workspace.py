@@ -1,0 +1,274 @@
+"""Run the statements that need a function of the program. The server cannot call it, so the rows come here.
+
+A write cannot: each node would have to call the function, also when it replays its log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from pyrqlite._compat.fetch import plan_fetch
+from pyrqlite._compat.functions import Functions
+from pyrqlite._compat.interrupts import Progress
+from pyrqlite._compat.rewrite import NamedValues, add_value, arranged, rewrite, with_named_values
+from pyrqlite._engine.execute import execute_with_state
+from pyrqlite._engine.schema import current_schema
+from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.settings import apply_settings
+from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
+from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.overrides import operations_in, used_override
+from pyrqlite._plan.packed_read import unpack_rows
+from pyrqlite._plan.plan import plan
+from pyrqlite._plan.workspace.covers import NeedsServer
+from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import bind_stored
+from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.splice import Edit
+from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import NotSupportedError, OperationalError
+from pyrqlite.types import Value
+
+if TYPE_CHECKING:
+    from pyrqlite._compat.local_copy import Authorizer, LocalCopy
+
+_USE_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DEFINITION)
+
+
+class FunctionError(OperationalError, NotSupportedError):
+    """A statement needs a function of the program where only the server can run it. Nothing was applied."""
+
+
+class Copies:
+    """Keeps a local copy for the next statement. A function may run one itself, and then gets another copy."""
+
+    def __init__(self) -> None:
+        self._idle: list[LocalCopy] = []
+
+    @contextmanager
+    def take(self, session: Session, schema: Schema, functions: Functions) -> Iterator[LocalCopy]:
+        """Return a block with a copy that has this schema and these functions."""
+        from pyrqlite._compat.local_copy import LocalCopy  # it imports apsw
+
+        try:
+            copy = self._idle.pop()
+        except IndexError:
+            copy = None
+        if copy is None or copy.schema is not schema or copy.functions is not functions:
+            copy = LocalCopy(schema, functions, session.database.capabilities.encoding)
+        try:
+            yield copy
+        finally:
+            self._idle = [copy]
+
+
+def schema_of(session: Session, *, is_confirmed: bool = False) -> Flow[Schema]:
+    """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
+    transaction = session.transaction
+    if transaction is not None and transaction.is_open and transaction.history.changes_schema:
+        transaction.check_usable()
+        return (yield from transaction.own_schema())
+    if is_confirmed:
+        session.database.schema_cache.doubt()
+    schema = yield from current_schema(session)
+    if schema is None:
+        raise NotSupportedError("this needs the schema, and so the permission query")
+    return schema
+
+
+def used_function(session: Session, statement: Statement, functions: Functions) -> Flow[str | None]:
+    """Return the name of a function or collation of the program that a statement may use; None if there is none."""
+    if not functions.names or statement.kind not in _USE_FUNCTIONS:
+        return None
+    if statement.kind is StatementKind.DEFINITION:
+        is_stored = isinstance(statement.tree, tree.CreateView | tree.CreateTrigger)
+        return (
+            None
+            if is_stored
+            else min(functions.names & operations_in(statement.tree), default=None)
+        )
+    schema = yield from schema_of(session)
+    if not statement.recurs:
+        return _first_of(functions.names, statement, schema)
+    found: str | None = schema.keep(_first_of, functions.names, statement, schema)
+    return found
+
+
+def _first_of(names: frozenset[str], statement: Statement, schema: Schema) -> str | None:
+    """Return one of these operations that a statement uses, also by its views, columns and triggers."""
+    if statement.kind is StatementKind.WRITE:
+        return used_override(plan(statement, schema), names)
+
+    def views_in(node: tree.Node) -> list[tree.Node]:
+        return [view.definition for view in map(schema.view, names_in(node)) if view]
+
+    nodes = reachable([statement.tree], views_in)
+    tables = filter(None, (schema.table(name) for node in nodes for name in names_in(node)))
+    nodes += (each for table in tables for each in table.definition.walk(tree.Collation))
+    return min(names & set[str]().union(*map(operations_in, nodes)), default=None)
+
+
+class LocalRun:
+    """One statement that uses what only the client has."""
+
+    def __init__(
+        self,
+        session: Session,
+        functions: Functions,
+        copies: Copies,
+        options: CallOptions,
+        progress: Progress,
+    ) -> None:
+        self._session, self._functions, self._copies = session, functions, copies
+        self._options, self._progress = options.replace(batch_rows=0), progress
+
+    def execute(
+        self,
+        statement: Statement,
+        rows: Sequence[Sequence[Value]],
+        cause: str,
+        authorizer: Authorizer | None = None,
+    ) -> Flow[Outcome]:
+        """Return the outcome for these rows of values. Raises FunctionError, which names the `cause`."""
+        try:
+            if statement.kind is StatementKind.READ:
+                bind_stored(rows[0])  # for its errors
+                named, values = with_named_values(statement, rows[0])
+                return (yield from self._query(named, values, statement.locks, authorizer))
+            return (yield from self._write(statement, rows))
+        except NeedsServer as reason:
+            schema = yield from schema_of(self._session)
+            with self._copies.take(self._session, schema, self._functions) as copy:
+                if copy.copy.is_complete and statement.kind is StatementKind.READ:
+                    copy.compile(statement)  # it may just be wrong
+            raise FunctionError(
+                f"the server cannot call {cause}, which this program has defined in Python, and the client "
+                f"cannot run the statement: {reason}. Read the rows with a narrower query, compute in the "
+                "program, and bind the results"
+            ) from None
+
+    def _query(
+        self,
+        query: Statement,
+        values: NamedValues,
+        locks: bool = False,
+        authorizer: Authorizer | None = None,
+    ) -> Flow[Outcome]:
+        session = self._session
+        schema = yield from schema_of(session, is_confirmed=True)
+        if authorizer is None:
+            query = self._with_constants(query, values, schema)
+            if _first_of(self._functions.names, query, schema) is None:
+                return (yield from self._send(query, values, locks))
+        query = yield from apply_settings(session, query)
+        capabilities = session.database.capabilities
+        if name := _first_of(capabilities.overridden - self._functions.names, query, schema):
+            raise NeedsServer(f"an extension of the server has replaced {name}")
+        # An authorizer may hide any column, and a built-in collation is in any comparison.
+        is_narrow = authorizer is None and self._functions.collations.isdisjoint(_COLLATIONS)
+        fetch = plan_fetch(
+            query,
+            values,
+            schema,
+            local_names=self._functions.names if is_narrow else None,
+            long_reals=not capabilities.has_exact_json_reals,
+        )
+        found = []
+        if fetch is not None:
+            [texts] = (yield from self._send(fetch.statement, values, locks)).rows
+            for layout, text in zip(fetch.layouts, texts, strict=True):
+                if text is None:
+                    rows, size = LARGEST_LIMITS
+                    raise NeedsServer(
+                        f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
+                    )
+                found.append((layout, unpack_rows([text])))
+        if name := _first_of(STATE_FUNCTIONS - self._functions.names, query, schema):
+            raise NeedsServer(f"it calls {name}()")
+        with self._copies.take(session, schema, self._functions) as copy:
+            return copy.query(
+                query, arranged(query, values), found, self._progress.must_stop, authorizer
+            )
+
+    def _send(self, query: Statement, values: NamedValues, locks: bool) -> Flow[Outcome]:
+        if locks:
+            query = parse_once(f"{query.text} FOR UPDATE")
+        return execute_with_state(self._session, query, [arranged(query, values)], self._options)
+
+    def _with_constants(self, query: Statement, values: NamedValues, schema: Schema) -> Statement:
+        """Compute the calls that have one result for all rows. Then the server can use its indexes."""
+        edits: list[Edit] = []
+        for call in sorted({*self._constant_calls(query.tree)}, key=lambda call: call.start):
+            if edits and call.start < edits[-1].stop:
+                continue  # it is inside the last one
+            single = parse_once(f"SELECT {query.text_of(call)}")
+            with self._copies.take(self._session, schema, self._functions) as copy:
+                [[value]] = copy.query(
+                    single, arranged(single, values), (), self._progress.must_stop, None
+                ).rows
+            edits.append(Edit(call.start, call.stop, add_value(values, value)))
+        return rewrite(query, edits)
+
+    def _constant_calls(self, root: tree.Node) -> Iterator[tree.Call]:
+        for node in root.walk(tree.Node):
+            match node:
+                # A virtual table gets these values once, whatever the function.
+                case (
+                    tree.Like(operator="MATCH", pattern=part)
+                    | tree.Table(arguments=tree.Parentheses() as part)
+                ):
+                    yield from (each for each in part.walk(tree.Call) if self._is_constant(each))
+                case tree.Select(where=tree.Expression() as part):
+                    calls = part.walk(tree.Call)
+                    yield from (each for each in calls if self._is_constant(each, is_repeated=True))
+
+    def _is_constant(self, call: tree.Call, *, is_repeated: bool = False) -> bool:
+        if call.has(tree.Reference) or call.has(tree.Query):
+            return False
+        found = [self._functions.find(c.function, len(c.arguments)) for c in call.walk(tree.Call)]
+        return all(
+            each and each.kind == "scalar" and (each.is_deterministic or not is_repeated)
+            for each in found
+        )
+
+    def _write(self, write: Statement, rows: Sequence[Sequence[Value]]) -> Flow[Outcome]:
+        """Allow a write that finds no rows, as migrations do in a new database."""
+        session = self._session
+        if write.kind is not StatementKind.WRITE:
+            raise NeedsServer("it is a definition")
+        yield from apply_settings(session, write)
+        schema = yield from schema_of(session, is_confirmed=True)
+        with self._copies.take(session, schema, self._functions) as copy:
+            outcome = copy.compile(write)
+        Transaction.for_statement(session)
+        for row in rows:
+            named, values = with_named_values(write, row)
+            if (yield from self._query(_first_row(named), values)).rows:
+                raise NeedsServer("it changes rows")
+        outcome.rowcount = outcome.changes = outcome.total_changes = 0
+        session.state.note(outcome)
+        return outcome
+
+
+_COLLATIONS = ("binary", "nocase", "rtrim")
+
+
+def _first_row(write: Statement) -> Statement:
+    """Return a query that has a row if a write finds one. Raises NeedsServer."""
+    match node := write.tree:
+        case tree.Insert(query=tree.Query() as query):
+            source = f"({write.text_of(query)})"
+        case tree.Update() | tree.Delete():
+            source = write.text_of(node.target)
+            if isinstance(node, tree.Update) and node.from_:
+                source += f", {write.text[node.from_.sources[0].start : node.from_.stop]}"
+            if node.where:
+                source += f" WHERE {write.text_of(node.where)}"
+        case _:
+            raise NeedsServer("it changes rows")
+    common = write.text_of(node.with_) if node.with_ else ""
+    return parse_once(f"{common} SELECT 1 FROM {source} LIMIT 1")

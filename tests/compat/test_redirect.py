@@ -1,0 +1,219 @@
+"""`pyrqlite run` and `redirect()`: a program keeps `import sqlite3` and its path."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sqlite3
+import subprocess
+import sys
+import venv
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite.sqlite3 import redirect
+from tests.docs.pages import steps
+from tests.servers import RunningServer
+
+WRITE = "import sqlite3; sqlite3.connect('app.db').executescript('CREATE TABLE t (a); INSERT INTO t VALUES (1)')"
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def command(url: str, *program: str) -> list[str]:
+    return [sys.executable, "-m", "pyrqlite", "run", "--database", f"app.db={url}", "--", *program]
+
+
+def run(url: str, *program: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(command(url, *program), capture_output=True, text=True, timeout=120)
+
+
+def on_cluster(server: RunningServer, sql: str) -> list[Any]:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        return connection.execute(sql).fetchall()
+
+
+def make_file(path: str) -> bytes:
+    with closing(sqlite3.connect(path)) as file:
+        file.executescript("PRAGMA journal_mode = WAL; CREATE TABLE old (a)")
+    return Path(path).read_bytes()
+
+
+PROGRAM = """
+import asyncio, multiprocessing, os, sqlite3, subprocess, sys
+import aiosqlite, sqlalchemy
+
+def add(value):
+    with sqlite3.Connection("app.db") as connection:
+        connection.execute("INSERT INTO t VALUES (?)", (value,))
+
+async def add_later():
+    async with aiosqlite.connect("./app.db") as connection:
+        await connection.execute("INSERT INTO t VALUES ('aiosqlite')")
+        await connection.commit()
+
+if __name__ == "__main__":
+    engine = sqlalchemy.create_engine("sqlite:///app.db")
+    with engine.begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE t (a)")
+    asyncio.run(add_later())
+    for method in ("spawn", "fork"):
+        child = multiprocessing.get_context(method).Process(target=add, args=(method,))
+        child.start()
+        child.join()
+    sqlite3.connect("other.db").execute("CREATE TABLE in_file (a)")
+    print(sqlalchemy.inspect(engine).get_table_names(), sys.argv[1:])
+    sys.exit(7)
+"""
+
+
+def test_a_program_and_its_children(server: RunningServer) -> None:
+    Path("program.py").write_text(PROGRAM)
+    done = run(
+        server.url, "sh", "-c", f'{sys.executable} program.py "$@"', "sh", "--database", "--"
+    )
+    assert (done.returncode, done.stdout) == (7, "['t'] ['--database', '--']\n"), done.stderr
+    assert done.stderr == f"pyrqlite: {Path('app.db').resolve()} is redirected to {server.url}\n"
+    assert on_cluster(server, "SELECT a FROM t") == [("aiosqlite",), ("spawn",), ("fork",)]
+    assert Path("app.db").read_bytes() == b""
+    assert b"in_file" in Path("other.db").read_bytes()
+
+
+def test_warnings_if_the_cluster_was_not_used(server: RunningServer) -> None:
+    program = "import apsw; apsw.Connection('app.db').execute('CREATE TABLE t (a)')"
+    done = run(server.url, sys.executable, "-c", program)
+    assert done.returncode == 0
+    assert "has never opened" in done.stderr
+    assert "app.db has changed" in done.stderr
+
+
+def test_a_file_with_data_has_to_move_in_first(server: RunningServer) -> None:
+    before = make_file("app.db")
+    done = run(server.url, sys.executable, "-c", WRITE)
+    assert done.returncode == 1
+    advice = done.stderr.partition("first: ")[2].split()
+    assert advice == ["pyrqlite", "load", server.url, str(Path("app.db").resolve())]
+    subprocess.run([sys.executable, "-m", *advice], check=True, capture_output=True)
+    assert run(server.url, sys.executable, "-c", WRITE).returncode == 0
+    assert on_cluster(server, "SELECT (SELECT count(*) FROM old), a FROM t") == [(0, 1)]
+    assert (Path("app.db").read_bytes(), os.listdir()) == (before, ["app.db"])
+
+
+def test_signals_reach_the_program(embedded_server: RunningServer) -> None:
+    program = """if True:
+        import signal
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+        print(flush=True)
+        print(signal.sigwait([signal.SIGINT]).name, flush=True)
+        signal.pause()
+    """
+    with subprocess.Popen(
+        command(embedded_server.url, sys.executable, "-c", program),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    ) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.stdout.readline() == b"SIGINT\n"
+        process.terminate()
+    assert process.returncode == -signal.SIGTERM
+
+
+def test_a_missing_program(embedded_server: RunningServer) -> None:
+    done = run(embedded_server.url, "no-such-program")
+    assert done.returncode == 127
+    assert done.stderr.splitlines()[-1].startswith("pyrqlite: cannot run no-such-program")
+
+
+def test_the_sitecustomize_of_the_program_runs_too(
+    embedded_server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("sitecustomize.py").write_text("import sys; sys.is_customized = True")
+    monkeypatch.setenv("PYTHONPATH", os.getcwd(), prepend=os.pathsep)
+    done = run(embedded_server.url, sys.executable, "-c", "import sys; print(sys.is_customized)")
+    assert done.stdout == "True\n"
+
+
+def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: RunningServer) -> None:
+    venv.create("bare")
+    only_first = 'PYTHONPATH="${PYTHONPATH%%:*}" exec bare/bin/python -c "$0"'
+    done = run(embedded_server.url, "sh", "-c", only_first, WRITE)
+    assert done.returncode == 1
+    assert "install it in the environment of the program" in done.stderr
+    assert not Path("app.db").exists() or not Path("app.db").read_bytes()
+
+
+def test_every_name_of_the_file(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
+    path, before = Path("a b.db").resolve(), (sqlite3.connect, sqlite3.Connection, {**os.environ})
+    Path("link.db").symlink_to(path)
+    with redirect("a b.db", server.url):
+        with closing(sqlite3.dbapi2.connect(path, 1.0)) as connection:
+            connection.execute("CREATE TABLE t (a)")
+            assert connection.execute("PRAGMA database_list").fetchall() == [(0, "main", str(path))]
+            assert connection.execute("SELECT file FROM pragma_database_list").fetchall() == [
+                (str(path),)
+            ]
+        for name in (b"link.db", "./a b.db", path.as_uri(), "file:a%20b.db?mode=ro"):
+            with closing(sqlite3.connect(name, uri=True)) as connection:
+                assert connection.execute("SELECT * FROM t").fetchall() == []
+                if name == "file:a%20b.db?mode=ro":
+                    with pytest.raises(sqlite3.OperationalError, match="readonly"):
+                        connection.execute("INSERT INTO t VALUES (1)")
+        with pytest.raises(pyrqlite.InterfaceError, match="redirected already"):
+            redirect("other.db", server.url)
+        with pytest.raises(sqlite3.OperationalError, match="before you import"):
+            before[0](path)
+    assert (sqlite3.connect, sqlite3.Connection, {**os.environ}) == before
+    assert "warning" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("name", ["app.db", "file.db"])
+def test_subclasses_that_name_their_base_class(server: RunningServer, name: str) -> None:
+    with redirect("app.db", server.url):
+
+        class Eager(sqlite3.Cursor):
+            def execute(self, sql: str, parameters: Any = (), /) -> Any:
+                sqlite3.Cursor.execute(self, sql, parameters)
+                return sqlite3.Cursor.fetchall(self)
+
+        class Own(sqlite3.Connection):
+            def __init__(self, stem: str) -> None:
+                sqlite3.Connection.__init__(self, f"{stem}.db", isolation_level=None)
+
+        with closing(Own(name.removesuffix(".db"))) as own, closing(sqlite3.connect(name)) as plain:
+            own.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
+            assert own.cursor(Eager).execute("SELECT a FROM t") == [(1,)]
+            assert Eager(plain).execute("SELECT a FROM t") == [(1,)]
+            assert (own.isolation_level, type(plain)) == (None, sqlite3.Connection)
+            assert isinstance(plain.execute("SELECT 1"), sqlite3.Cursor)
+    assert bool(Path(name).read_bytes()) == (name == "file.db")
+
+
+def test_backups_between_a_file_and_the_cluster(server: RunningServer) -> None:
+    make_file("file.db")
+    with (
+        redirect("app.db", server.url),
+        closing(sqlite3.connect("file.db")) as file,
+        closing(sqlite3.connect("app.db")) as cluster,
+        closing(sqlite3.connect(":memory:")) as memory,
+    ):
+        file.backup(cluster)
+        cluster.executescript("INSERT INTO old VALUES (1)")
+        cluster.backup(memory)
+        assert memory.execute("SELECT name, a FROM sqlite_master, old").fetchall() == [("old", 1)]
+
+
+def test_the_example_of_the_page(server: RunningServer) -> None:
+    page = Path(__file__).parents[2] / "docs/sqlite3.md"
+    [example] = [step.text for step in steps(page) if step.language == "py"]
+    exec(example.replace("http://localhost:4001", server.url), {})
+    assert on_cluster(server, "SELECT * FROM visit") == []
