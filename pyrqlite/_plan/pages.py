@@ -277,6 +277,8 @@ def _key(query: tree.Query, select: tree.Select, source: _Source) -> list[Column
     if query.order:
         order = [source.column(_ordered_value(term, select)) for term in query.order]
     elif table.without_rowid or table.rowid_column or fixed.intersection(table.primary_key[:1]):
+        if any(key.is_descending for key in table.definition.walk(tree.PrimaryKey)):
+            return []  # SQLite gives the rows in the order in which it stores the key
         order = table.primary_key
     elif table.indexes and table.rowid_name:  # without an index, VACUUM changes the rowids
         return [Column(table.rowid_name, "INTEGER", True, None, 0, 0)]

@@ -554,6 +554,7 @@ class PrimaryKey(Constraint):
     columns: list[OrderingTerm]
     resolution: str
     is_autoincrement: bool
+    is_descending: bool  # one of its columns is
 
 
 @_node

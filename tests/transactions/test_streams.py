@@ -34,6 +34,8 @@ CREATE INDEX document_n ON document (n);
 INSERT INTO document SELECT iif(a, b, upper(b)), a, id / 7.0 FROM t;
 CREATE TABLE line (shop INT NOT NULL, n INT NOT NULL, body, PRIMARY KEY (shop, n));
 INSERT INTO line SELECT id % 2, -id, b FROM t;
+CREATE TABLE recent (id INT PRIMARY KEY DESC) WITHOUT ROWID;
+INSERT INTO recent SELECT id FROM t;
 """
 IN_PAGES: dict[str, Any] = {
     "SELECT * FROM t": (),
@@ -63,6 +65,7 @@ IN_ONE_READ = [
     "SELECT * FROM document ORDER BY id COLLATE BINARY",
     "SELECT n FROM document",
     "SELECT * FROM plain",
+    "SELECT * FROM recent LIMIT 20",
     "SELECT id, sum(a) OVER (ORDER BY id) FROM t",
     "SELECT count(*) FROM t",
     "SELECT DISTINCT b FROM t",

@@ -114,8 +114,11 @@ class DefinitionRules(WriteRules):
 
     def _column_constraint(self) -> tree.Constraint:
         if self.phrase("PRIMARY", "KEY"):
-            self.accept("ASC", "DESC")
-            return tree.PrimaryKey([], self._on_conflict(), bool(self.accept("AUTOINCREMENT")))
+            is_descending = not self.accept("ASC") and bool(self.accept("DESC"))
+            resolution = self._on_conflict()
+            return tree.PrimaryKey(
+                [], resolution, bool(self.accept("AUTOINCREMENT")), is_descending
+            )
         if self.phrase("NOT", "NULL"):
             return tree.NotNull(self._on_conflict())
         if self.phrase("GENERATED", "ALWAYS", "AS") or self.accept("AS"):
@@ -155,7 +158,10 @@ class DefinitionRules(WriteRules):
                 columns = self.ordering_terms()
                 is_autoincrement = bool(self.accept("AUTOINCREMENT"))
                 self.expect(")")
-                constraint = tree.PrimaryKey(columns, self._on_conflict(), is_autoincrement)
+                is_descending = any(term.direction == "DESC" for term in columns)
+                constraint = tree.PrimaryKey(
+                    columns, self._on_conflict(), is_autoincrement, is_descending
+                )
             case "UNIQUE":
                 constraint = tree.Unique(self.enclosed(self.ordering_terms), self._on_conflict())
             case "CHECK":
