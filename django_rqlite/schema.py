@@ -23,7 +23,8 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
 
     def __enter__(self) -> DatabaseSchemaEditor:
         BaseDatabaseSchemaEditor.__enter__(self)
-        return self
+        with self._migration():  # from now on the driver makes others wait for a RunPython
+            return self
 
     def __exit__(
         self,

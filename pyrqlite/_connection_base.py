@@ -96,6 +96,9 @@ class BaseConnection(Generic[R]):
         leaves the rows of other tables alone. If that needs foreign keys off, that holds for the transaction.
         Then, or with `check_foreign_keys`, the commit raises IntegrityError if any row violates a foreign key.
 
+        If the rest of the transaction reads a whole table, or uses the rows of one that it alters, all other
+        writers wait until its end, for at most ten seconds.
+
         The block itself sends nothing, so it is a plain `with` in asyncio too.
         """
         return migrating(self.session, checks_keys=check_foreign_keys)

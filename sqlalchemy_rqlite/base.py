@@ -18,7 +18,7 @@ from sqlalchemy.dialects.sqlite.base import (
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import pyrqlite
-from sqlalchemy_rqlite.batch_mode import is_step, step
+from sqlalchemy_rqlite.batch_mode import is_step, note_migration, step
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
 
@@ -292,6 +292,7 @@ class RqliteDialect(Reflection):
                 with step(connection, element):
                     cursor.execute(statement, parameters)
                 return
+            note_migration(connection, element)
         cursor.execute(statement, parameters)
 
     def do_execute_no_params(

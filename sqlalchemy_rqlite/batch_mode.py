@@ -32,6 +32,21 @@ def is_step(connection: Connection, statement: object) -> bool:
     )
 
 
+def note_migration(connection: Connection, statement: object) -> None:
+    """Tell the driver that the transaction is a migration, if the statement is an ALTER TABLE of Alembic."""
+    driver: Any = connection.connection.driver_connection
+    if type(statement).__module__.startswith("alembic.") and (
+        driver.in_transaction or not _commits_ddl(connection)
+    ):
+        with driver.migration():
+            pass
+
+
+def _commits_ddl(connection: Connection) -> bool:
+    dbapi: Any = connection.connection.dbapi_connection
+    return connection.dialect.get_isolation_level(dbapi) in (None, "AUTOCOMMIT")
+
+
 def _table_of(statement: object) -> str:
     if isinstance(statement, CreateTable | DropTable):
         return statement.element.name
@@ -46,9 +61,8 @@ def step(connection: Connection, statement: object) -> Iterator[None]:
     dbapi: Any = connection.connection
     driver = dbapi.driver_connection
     if isinstance(statement, CreateTable):
-        level = connection.dialect.get_isolation_level(dbapi.dbapi_connection)
         begins = not driver.in_transaction
-        connection.info[_REBUILD] = _table_of(statement), begins and level in (None, "AUTOCOMMIT")
+        connection.info[_REBUILD] = _table_of(statement), begins and _commits_ddl(connection)
         if begins:
             dbapi.cursor().execute("BEGIN")
     name, commits = connection.info[_REBUILD]

@@ -14,6 +14,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cluster.send import send_request
+from pyrqlite._engine.transaction import versions
 from pyrqlite._transport.io import Request
 
 
@@ -22,6 +23,8 @@ class Traffic:
     """The number of the writer's rows, and the statements that the test has sent."""
 
     inserts: int = 0
+    holds: int = 0
+    is_held: bool = False
     statements: list[str] = field(default_factory=list)
 
     def count(self, text: str) -> int:
@@ -32,7 +35,7 @@ class Traffic:
 def busy_writer(
     monkeypatch: pytest.MonkeyPatch, url: str, insert: str, autocommit: bool
 ) -> Iterator[Traffic]:
-    """Run `insert`, with a new text as its parameter, before each request of this thread."""
+    """Run `insert`, with a new text as its parameter, before each request of this thread, unless it has to wait."""
     traffic, own = Traffic(), threading.current_thread()
 
     def write() -> None:
@@ -51,11 +54,17 @@ def busy_writer(
     def send(cluster: Any, request: Request) -> Any:
         if threading.current_thread() is own:
             items = json.loads(request.body or b"[]")
-            traffic.statements += [each if isinstance(each, str) else each[0] for each in items]
-            pool.submit(write).result()
+            texts = [each if isinstance(each, str) else each[0] for each in items]
+            traffic.statements += texts
+            if not traffic.is_held:
+                pool.submit(write).result()
+            if versions.hold(0)[0] in texts:
+                traffic.holds, traffic.is_held = traffic.holds + 1, True
+            traffic.is_held &= versions.END_HOLD not in texts
         return send_request(cluster, request)
 
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
         patch.setattr("pyrqlite._engine.session.send_request", send)
         yield traffic
     assert traffic.inserts
+    assert not traffic.is_held

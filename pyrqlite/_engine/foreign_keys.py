@@ -60,7 +60,9 @@ def turn_keys_off(session: Session, transaction: Transaction, statement: Stateme
     if history.changes_schema:
         schemas.append((yield from transaction.own_schema()))
     for write in history.writes:
-        if any(_may_have_actions(write, schema) for schema in schemas):
+        # Other schemas may lack its columns.
+        known = [write.schema] if write.is_dml and write.schema is not None else schemas
+        if any(_may_have_actions(write, schema) for schema in known):
             raise NotSupportedError(
                 "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
                 f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"

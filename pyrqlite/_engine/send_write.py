@@ -7,7 +7,7 @@ What the driver repeats, beyond a single request (which `_cluster/send.py` sends
                                                                 again with its key
                                                                 else: OutcomeUnknownError         never
     a driver's table is missing    no such table                creates it, sends again           once
-    a client holds up all writes   the note of the write fails  waits, ends the hold after 0.5 s  until it ends
+    a client holds up all writes   the note of the write fails  waits, ends a hold that is old    until it ends
     the schema is newer            NewerError                   loads it, prepares again          always
     a table or column is missing   no such table, column        the same: the schema may be old   once
     a reserved row key is taken    KeyTakenError                reserves others, prepares again   always
@@ -58,7 +58,7 @@ from pyrqlite.errors import (
 
 T = TypeVar("T")
 
-_HOLD_PAUSE_SECONDS = 0.02
+_HOLD_PAUSE_SECONDS, _LONGEST_HOLD_PAUSE_SECONDS = 0.02, 0.25
 # A client that holds up all writes for longer may be gone.
 _HOLD_SECONDS = 0.5
 
@@ -114,9 +114,7 @@ def send_write(
             yield from _create_write_tables(session)
             has_created = True
         except _HeldError:
-            yield Sleep(_HOLD_PAUSE_SECONDS)
-            if time.monotonic() - began > _HOLD_SECONDS:
-                yield from send_repeatable(session, [versions.END_HOLD])
+            yield from _wait_for_hold(session, time.monotonic() - began)
         except _NodeFailedError as failed:
             yield from _move_clock(session)
             raise failed.error from None
@@ -125,6 +123,15 @@ def send_write(
             if error is not None and _may_be_applied_elsewhere(error):
                 yield from _move_clock(session)
             return answer
+
+
+def _wait_for_hold(session: Session, waited: float) -> Flow[None]:
+    """Pause, and end the hold if its time is up. The holder's clock may be ahead, so there is a longest wait."""
+    yield Sleep(min(max(waited / 4, _HOLD_PAUSE_SECONDS), _LONGEST_HOLD_PAUSE_SECONDS))
+    if waited > versions.LONGEST_HOLD_SECONDS:
+        yield from send_repeatable(session, [versions.END_HOLD])
+    elif waited > _HOLD_SECONDS:
+        yield from send_repeatable(session, [versions.end_old_hold(session.database.clock.next())])
 
 
 def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:

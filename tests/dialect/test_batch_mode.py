@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
-from sqlalchemy import Connection, Engine, NullPool, create_engine, exc, inspect
+from sqlalchemy import Column, Connection, Engine, Integer, NullPool, create_engine, exc, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from rqlite_embedded import EmbeddedServer, Options
@@ -162,9 +162,33 @@ def test_it_copies_once_beside_a_writer(
                     table.drop_column(column)
             execute(connection, "UPDATE version SET v = 'b' WHERE v = 'a'")
             connection.commit()
-        assert traffic.count("INSERT INTO _alembic_tmp_") == 2
+        assert (traffic.count("INSERT INTO _alembic_tmp_"), traffic.holds) == (2, 0)
         found = contents(connection)
         assert (len(found[TABLE]), found["order"]) == (2 + traffic.inserts, [(1, "a")])
+
+    run(work)
+
+
+def test_it_fills_a_new_column_beside_a_writer(
+    run: Run, enforcing: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def work(connection: Connection) -> None:
+        execute(connection, with_child("CASCADE"))
+        connection.commit()
+        with busy_writer(
+            monkeypatch, enforcing, f"INSERT INTO {TABLE} (code) VALUES (?)", True
+        ) as traffic:
+            connection.begin()
+            with batch(connection) as table:
+                table.add_column(Column("new", Integer, server_default="0"))
+            execute(connection, f"UPDATE {TABLE} SET new = id")
+            with batch(connection) as table:
+                table.alter_column("new", nullable=False)
+            connection.commit()
+        assert traffic.count("INSERT INTO _alembic_tmp_") == 1
+        found = contents(connection)
+        assert (len(found[TABLE]), found["order"]) == (2 + traffic.inserts, [(1, "a")])
+        assert [row.new for row in found[TABLE][:2]] == [1, 2]
 
     run(work)
 

@@ -10,6 +10,7 @@ from django.apps.registry import Apps
 from django.core import checks
 from django.db import IntegrityError, connection, models, transaction
 from django.db.migrations.recorder import MigrationRecorder
+from django.db.models.functions import Upper
 from django.utils import timezone
 
 from tests.busy_writer import busy_writer
@@ -51,6 +52,14 @@ def changed(field: models.Field[Any, Any], name: str) -> models.Field[Any, Any]:
     return field
 
 
+def new_customers(monkeypatch: pytest.MonkeyPatch, autocommit: bool = True) -> Any:
+    others = [each.column for each in Customer._meta.fields if each.name not in ("id", "name")]
+    columns = ", ".join(map(connection.ops.quote_name, others))
+    insert = f"INSERT INTO shop_customer (name, {columns}) "
+    insert += f"SELECT ?, {columns} FROM shop_customer ORDER BY id LIMIT 1"
+    return busy_writer(monkeypatch, connection.settings_dict["NAME"], insert, autocommit)
+
+
 class TestRebuild:
     @pytest.fixture(autouse=True)
     def _rows(self, tables: Any) -> None:
@@ -85,21 +94,44 @@ class TestRebuild:
         old = Customer._meta.get_field("name")
         wider = changed(models.CharField(max_length=90), "name")
         indexed = changed(models.CharField(max_length=90, db_index=True), "name")
-        others = [each.column for each in Customer._meta.fields if each.name not in ("id", "name")]
-        columns = ", ".join(map(connection.ops.quote_name, others))
-        insert = f"INSERT INTO shop_customer (name, {columns}) "
-        insert += f"SELECT ?, {columns} FROM shop_customer ORDER BY id LIMIT 1"
         with (
-            busy_writer(monkeypatch, tables.settings_dict["NAME"], insert, autocommit) as traffic,
+            new_customers(monkeypatch, autocommit) as traffic,
             connection.schema_editor() as editor,
         ):
             editor.alter_field(Customer, old, wider)
             editor._constraint_names(Customer)
             editor.alter_field(Customer, wider, indexed)
             recorder.record_applied("shop", "0002")
-        assert traffic.count('INSERT INTO "new__') == 2
+        assert (traffic.count('INSERT INTO "new__'), traffic.holds) == (2, 0)
         assert Customer.objects.count() == 2 + traffic.inserts
         assert len(rows()) == 2
+
+    @pytest.mark.parametrize("steps", ["all rebuild", "one rebuild", "rebuild all", "all"])
+    def test_others_wait_if_it_uses_the_rows(
+        self, monkeypatch: pytest.MonkeyPatch, steps: str
+    ) -> None:
+        wider = changed(models.CharField(max_length=90), "name")
+        with new_customers(monkeypatch) as traffic, connection.schema_editor() as editor:
+            for step in steps.split():
+                if step == "rebuild":
+                    editor.alter_field(Customer, Customer._meta.get_field("name"), wider)
+                else:
+                    customers = Customer.objects.filter(**({"pk": 1} if step == "one" else {}))
+                    customers.update(name=Upper("name"))
+        assert traffic.holds == 1
+        if steps.endswith("rebuild"):
+            assert traffic.count('INSERT INTO "new__') == 1
+        assert Customer.objects.count() == 2 + traffic.inserts
+        assert rows()[0][1] == "ANN"
+
+    def test_others_go_on_after_it_has_failed(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        with (
+            new_customers(monkeypatch) as traffic,
+            pytest.raises(IntegrityError),
+            connection.schema_editor(),
+        ):
+            Customer.objects.update(name="twice")
+        assert (traffic.holds, traffic.is_held) == (1, False)
 
     def test_is_undone_with_its_transaction(self) -> None:
         before = rows()

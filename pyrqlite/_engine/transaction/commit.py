@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from contextlib import suppress
 from time import monotonic
 
 from pyrqlite._engine.schema import (
@@ -20,7 +19,7 @@ from pyrqlite._engine.send_write import (
     retry_missing_table,
     send_write,
 )
-from pyrqlite._engine.session import Session, send_query, send_repeatable
+from pyrqlite._engine.session import Session, send_query
 from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.locks import Lock
@@ -144,6 +143,8 @@ class Commit:
             items.append(lock_queue.count_waiting(shared))
         results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
         self._lock.leave_queue()
+        if self._lock.has_hold:
+            yield from self._lock.release()
         others_wait = asks_queue and bool(results[-1].rows_affected)
         if (
             self.conflicts > _ATTEMPTS_BEFORE_LOCK
@@ -187,40 +188,31 @@ class Commit:
         session, history = self._session, self._history
         timeout = session.options.timeout
         begins_with_write = history.writes[0].is_dml
-        has_hold, is_schema_old = False, history.schemas.is_mixed
-        try:
-            for attempt in range(_MOST_ATTEMPTS):
-                if attempt >= _ATTEMPTS_BEFORE_HOLD:
-                    yield from _send_hold(session, versions.hold(session.database.clock.next()))
-                    has_hold = True
-                observed = yield from self._validated_read_set(
-                    is_first=not attempt, is_schema_old=is_schema_old
-                )
-                notes = checked_notes(session, history.write_set, observed, waits=not has_hold)
-                try:
-                    answer = yield from send_write(
+        is_schema_old = history.schemas.is_mixed
+        for attempt in range(_MOST_ATTEMPTS):
+            if attempt >= _ATTEMPTS_BEFORE_HOLD:
+                yield from self._lock.hold()
+            observed = yield from self._validated_read_set(
+                is_first=not attempt, is_schema_old=is_schema_old
+            )
+            waits = not self._lock.has_hold
+            try:
+                return (
+                    yield from send_write(
                         session,
                         items,
                         EXECUTE._replace(has_keys_off=True) if history.has_keys_off else EXECUTE,
                         timeout,
-                        notes,
+                        checked_notes(session, history.write_set, observed, waits=waits),
                         begins_with_write=begins_with_write,
                         resets_rowid=needs_reset(history.writes),
                         expected=self._expected_definitions(),
                     )
-                    break
-                except NewerError as newer:
-                    is_schema_old = isinstance(newer, OldSchemaError)
-                self.conflicts += 1
-            else:
-                raise SerializationError(_TOO_BUSY)
-        except SerializationError:
-            if has_hold:
-                yield from _send_hold(session, versions.END_HOLD)
-            raise
-        if has_hold:
-            yield from _send_hold(session, versions.END_HOLD)
-        return answer
+                )
+            except NewerError as newer:
+                is_schema_old = isinstance(newer, OldSchemaError)
+            self.conflicts += 1
+        raise SerializationError(_TOO_BUSY)
 
 
 def _compare_counts(history: History, results: Sequence[Result]) -> None:
@@ -237,11 +229,6 @@ def _compare_counts(history: History, results: Sequence[Result]) -> None:
                 f"{write.rowcount}: check the data. The statement: {write.statement}",
                 RowcountWarning,
             )
-
-
-def _send_hold(session: Session, item: Item) -> Flow[None]:
-    with suppress(OperationalError):  # it only saves time
-        yield from send_repeatable(session, [item])
 
 
 def needs_replay(history: History) -> bool:

@@ -128,6 +128,7 @@ def migrating(session: Session, *, checks_keys: bool) -> Iterator[None]:
     """Return a pipeline in which tables can be rebuilt."""
     with pipelining(session):
         assert session.transaction is not None
+        session.transaction.begin_migration()
         if checks_keys:
             session.transaction.history.check_keys_at_commit()
         before, session.is_migrating = session.is_migrating, True

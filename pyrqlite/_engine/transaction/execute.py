@@ -85,8 +85,9 @@ def _execute(
     kind = statement.kind
     if kind is StatementKind.EMPTY:
         return Outcome()
-    if transaction.history.deferred and not is_deferrable(session, plan(statement, schema)):
+    if transaction.migration is not None and not is_deferrable(session, plan(statement, schema)):
         transaction.history.deferred.follow(plan(statement, schema))
+        yield from transaction.hold_for(plan(statement, schema))
     is_plain = kind is StatementKind.EXPLAIN or (
         kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
     )

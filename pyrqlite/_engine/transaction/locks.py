@@ -11,7 +11,7 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable
-from pyrqlite._engine.transaction import lock_queue
+from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.errors import statement_error
@@ -77,6 +77,15 @@ class Lock:
         self._session = session
         # The name on its tickets; None unless it is held or waited for.
         self.holder: str | None = None
+        # It has made all other writers wait, also those that ask for no lock.
+        self.has_hold = False
+
+    def hold(self, seconds: int = 0) -> Flow[None]:
+        """Make all other writers wait until `release`, but at most a second longer than this."""
+        self.has_hold, self._session.has_abandoned_hold = True, False
+        until = self._session.database.clock.next() + seconds * 1_000_000
+        with suppress(OperationalError):  # it only saves conflicts
+            yield from send_repeatable(self._session, [versions.hold(until)])
 
     def acquire(self, names: frozenset[str]) -> Flow[None]:
         """Wait until nobody else holds a lock of these names.
@@ -132,6 +141,8 @@ class Lock:
 
     def abandon(self) -> None:
         """Give the lock up without a request. The next `release_locks` deletes its tickets."""
+        if self.has_hold:
+            self.has_hold, self._session.has_abandoned_hold = False, True
         if self.holder is not None:
             self._session.database.locks.abandoned.add(self.holder)
             self.leave_queue()
@@ -197,7 +208,11 @@ def _must_wait(session: Session) -> Flow[bool]:
 
 
 def release_locks(session: Session) -> Flow[None]:
-    """Delete the tickets of transactions that were rolled back."""
+    """Delete the tickets of transactions that were rolled back, and end their hold."""
+    if session.has_abandoned_hold:
+        session.has_abandoned_hold = False
+        with suppress(OperationalError):  # it ends by itself
+            yield from with_deadline(send_repeatable(session, [versions.END_HOLD]), _LOCK_SECONDS)
     abandoned = session.database.locks.abandoned
     holders = {*abandoned}
     if not holders:

@@ -233,6 +233,8 @@ class Write:
     may_read_clock: bool = True
     # Where it was the first to store values that the commit replaces.
     provisional: Cells = field(default_factory=dict)
+    # The one that it was planned with.
+    schema: Schema | None = None
     # Only the commit runs it: see `deferred_copies.py`.
     is_deferred: bool = False
     # It is DDL after such a write, so only the commit finds the rows that violate it.

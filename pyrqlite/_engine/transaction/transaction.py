@@ -22,11 +22,13 @@ from pyrqlite._engine.transaction.dry_run_cost import DryRunCost
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.lock_queue import named_lock
 from pyrqlite._engine.transaction.locks import Lock
+from pyrqlite._engine.transaction.migration import Migration
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Write, conflict
+from pyrqlite._engine.transaction.versions import LONGEST_HOLD_SECONDS
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.clauses import names_in
-from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.regions import Region
 from pyrqlite._plan.syntax import only_adds
 from pyrqlite._plan.workspace.covers import NeedsServer
@@ -77,6 +79,8 @@ class Transaction:
         self._earlier_schema: Schema | None = None
         self._added_names: set[str] = set()
         self.dry_runs = DryRunCost()
+        # From its first `migration` block on.
+        self.migration: Migration | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
         self._ends_with_release = False
         # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
@@ -329,6 +333,20 @@ class Transaction:
         """Wait for a lock that the program has named."""
         self.is_explicit = True  # else a block would replace the transaction, and lose the lock
         yield from self.lock.acquire(named_lock(name))
+
+    def begin_migration(self) -> None:
+        """Treat the rest of the transaction as a migration, which nobody runs again after a conflict."""
+        self.migration = self.migration or Migration(self.history)
+
+    def hold_for(self, plan: Plan) -> Flow[None]:
+        """Make other writers wait if this is a migration, and its next statement needs that."""
+        before = self.history.schemas.latest
+        if self.migration is None or before is None or self.lock.has_hold:
+            return
+        if self.migration.needs_hold(plan, before):
+            yield from self.lock.hold(LONGEST_HOLD_SECONDS)
+            if self.history.workspace is not None:  # it lacks what others have written until now
+                yield from self.abort_on_conflict(self.history.workspace.refresh())
 
     def add(self, write: Write) -> None:
         """Append a write."""

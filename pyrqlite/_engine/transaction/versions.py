@@ -117,6 +117,8 @@ _NEWER = one_line(f"""
 """)
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
+# No write waits longer for a migration.
+LONGEST_HOLD_SECONDS = 10
 
 
 class Clock:
@@ -220,12 +222,17 @@ def note_everything_if_newer(schema_time: int) -> Item:
     return item(_CHANGED_WITH_SCHEMA, [schema_time])
 
 
-def hold(now: int) -> Item:
+def hold(until: int) -> Item:
     """Return the statement that makes all other writes wait, for a transaction that could never commit otherwise.
 
-    END_HOLD ends it, in a request of its own, which no node can refuse. Without that it ends after a second.
+    END_HOLD ends it, in a request of its own, which no node can refuse. Else it ends a second after `until`.
     """
-    return item(f"REPLACE INTO {VERSIONS} VALUES ('{_HOLD_NAME}', ?)", [now])
+    return item(f"REPLACE INTO {VERSIONS} VALUES ('{_HOLD_NAME}', ?)", [until])
+
+
+def end_old_hold(now: int) -> Item:
+    """Return the statement that ends a hold whose time is up."""
+    return item(f"{END_HOLD} AND n <= ?", [now])
 
 
 def name_database(number: int) -> Item:

@@ -98,6 +98,7 @@ def _attempt(
         is_volatile=prepared.completed.is_volatile or not options.freeze,
         steady_table=original.steady_table if options.freeze else None,
         changed=keyed.plan.changed_columns,
+        schema=schema,
     )
     write.has_missed_rows = write.changes_schema and bool(transaction.history.deferred)
     if is_deferrable(session, original):

@@ -82,6 +82,14 @@ def test_writes_wait_while_there_is_a_hold(database: Database) -> None:
     assert "=" not in times(database)
 
 
+def test_a_hold_is_old_when_its_time_is_up(database: Database) -> None:
+    database.ask(versions.hold(10))
+    database.ask(versions.end_old_hold(9))
+    assert "=" in times(database)
+    database.ask(versions.end_old_hold(10))
+    assert "=" not in times(database)
+
+
 def test_other_errors_are_no_conflicts() -> None:
     assert not is_conflict(None)
     assert not is_conflict("no such table: t")
