@@ -12,6 +12,7 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import Session
 from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.footprint import written_by_foreign_keys
 from pyrqlite._plan.syntax import dropped_table
 from pyrqlite._sql import tree
@@ -24,19 +25,21 @@ from pyrqlite.errors import NotSupportedError
 def needs_keys_off(session: Session, statements: Sequence[Statement]) -> Flow[bool]:
     """Return whether the server has to turn foreign keys off for these writes.
 
-    In `sqlite3` they are off by default, so its programs drop and rebuild tables without a PRAGMA.
+    In `sqlite3` they are off by default, so its programs drop and rebuild tables without a PRAGMA. Its dumps
+    have none either.
     """
     wanted, transaction = session.state.foreign_keys, session.transaction
     keeps_children = session.is_migrating or (wanted is None and session.mode.like_sqlite3)
     dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
-    if wanted is not False and not dropped:
+    is_off = wanted is False or (wanted is None and bool(filled_before_parents(statements)))
+    if not (is_off or dropped):
         return False
     if dropped and transaction is None:
         session.database.expire_schema()  # another client may have added a table
     schema = yield from current_schema(session)
     if schema is None:
         return True  # without -fk it changes nothing
-    if wanted is False or not schema.enforces_foreign_keys:
+    if is_off or not schema.enforces_foreign_keys:
         return schema.enforces_foreign_keys
     if transaction is not None and transaction.history.changes_schema:
         schema = yield from transaction.own_schema()

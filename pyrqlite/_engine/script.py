@@ -31,15 +31,19 @@ from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.definitions import used_names
 from pyrqlite._plan.driver_tables import ROW_KEYS
+from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
+from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, requested_setting
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
+    DatabaseError,
     NotSupportedError,
     OperationalError,
     ProgrammingError,
@@ -128,10 +132,18 @@ def _switches_keys(session: Session, earlier: Sequence[Statement], value: str) -
 def _send(session: Session, kept: Sequence[Statement], options: CallOptions) -> Flow[Outcome]:
     has_keys_off = yield from needs_keys_off(session, kept)
     options = replace(options, queue=False, wait=False, has_keys_off=has_keys_off)
+    if has_keys_off and session.state.foreign_keys is None and not session.mode.like_sqlite3:
+        # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
+        tables = map(quote_text, filled_before_parents(kept))
+        kept = [*kept, *(parse(check_keys(table)) for table in tables)]
     flow = write_script(session, kept, options)
     flow = classify_script_error(session, kept, flow)
     only_reads = all(statement.kind is StatementKind.READ for statement in kept)
-    return (yield from (flow if only_reads else in_turn(session, flow)))
+    try:
+        return (yield from (flow if only_reads else in_turn(session, flow)))
+    except DatabaseError as error:
+        raise_violation(str(error))
+        raise
 
 
 def _vacuum(session: Session, statement: Statement, options: CallOptions) -> Flow[None]:

@@ -7,8 +7,10 @@ error. These requests have their own BEGIN instead, and the server tries every i
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
+from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite.errors import InternalError
 
@@ -31,6 +33,24 @@ _END = (
 )
 # Each item needs the savepoint that the one before has set as its last step. So nothing runs after an error.
 _IF_OK, _OK = "RELEASE _pyrqlite_ok", "SAVEPOINT _pyrqlite_ok"
+_VIOLATION = re.compile("<<(a row of .*)>>")
+
+
+def check_keys(table: str = "") -> str:
+    """Return a query that fails if a row violates a foreign key. `table` is a literal; without it, all count."""
+    # A path without $ is an error, whose message has the path.
+    return (
+        "SELECT json_extract('{}', printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
+        f" FROM pragma_foreign_key_check({table})"
+    )
+
+
+def raise_violation(text: str) -> None:
+    """Raise IntegrityError if this is the error of `check_keys`."""
+    if found := _VIOLATION.search(text):
+        error = statement_error("FOREIGN KEY constraint failed")
+        error.args = (f"{error}: {found[1]}",)
+        raise error from None
 
 
 def write_request(items: Sequence[Item]) -> list[Item]:

@@ -32,13 +32,20 @@ ALTER TABLE new RENAME TO {table}
 
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
-def connection(request: pytest.FixtureRequest) -> Iterator[Connection]:
-    """A connection with tables that refer to each other."""
+def url(request: pytest.FixtureRequest) -> Iterator[str]:
+    """A new server with -fk."""
     if request.param == "embedded":
-        opened = pyrqlite.connect(":memory:", embedded={"fk": True}, isolation_level=None)
+        with EmbeddedServer(None, options=Options(fk=True)) as server:
+            yield server.url
     else:
         start: NodeFactory = request.getfixturevalue("rqlited_factory")
-        opened = pyrqlite.connect(start(NodeOptions(foreign_keys=True)).url, isolation_level=None)
+        yield start(NodeOptions(foreign_keys=True)).url
+
+
+@pytest.fixture
+def connection(url: str) -> Iterator[Connection]:
+    """A connection with tables that refer to each other."""
+    opened = pyrqlite.connect(url, isolation_level=None)
     opened.executescript(FAMILY)
     opened.execute("PRAGMA foreign_keys = OFF")
     yield opened
@@ -144,6 +151,49 @@ def test_a_migration_shows_and_checks_the_copied_rows(connection: Connection) ->
     with pytest.raises(IntegrityError, match="UNIQUE"):
         connection.commit()
     connection.rollback()
+
+
+@pytest.mark.usefixtures("connection")
+@pytest.mark.parametrize("like_sqlite3", [False, True])
+@pytest.mark.parametrize("has_orphan", [False, True])
+def test_a_dump_without_a_pragma(url: str, like_sqlite3: bool, has_orphan: bool) -> None:
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        oracle.executescript(f"""
+            CREATE TABLE "leaf one" (id INTEGER PRIMARY KEY AUTOINCREMENT, up REFERENCES node ON DELETE CASCADE);
+            CREATE TABLE node (id INTEGER PRIMARY KEY, up REFERENCES node);
+            INSERT INTO node VALUES (1, 2), (2, NULL);
+            INSERT INTO "leaf one" (up) VALUES ({1 + 8 * has_orphan});
+            CREATE TRIGGER prune AFTER INSERT ON node BEGIN DELETE FROM node WHERE id = 1; END;
+            ANALYZE""")
+        dump = "\n".join(each for each in oracle.iterdump() if not each.startswith("PRAGMA"))
+    mode: Any = {"isolation_level": None} if like_sqlite3 else {"autocommit": True}
+    with closing(pyrqlite.connect(url, **mode)) as one:
+        if has_orphan and not like_sqlite3:
+            with pytest.raises(IntegrityError, match="a row of leaf one"):
+                one.executescript(dump)
+            assert answer(one, "SELECT * FROM node") == "no such table: node"
+        else:
+            one.executescript(dump)
+            assert answer(one, 'SELECT count(*) FROM "leaf one", node') == [(2,)]
+        assert answer(one, "INSERT INTO child VALUES (99)") == "FOREIGN KEY constraint failed"
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "DELETE FROM a",
+        "REPLACE INTO a VALUES (1)",
+        "INSERT INTO a VALUES (1) ON CONFLICT DO UPDATE SET id = 2",
+        "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM a; END; INSERT INTO a VALUES (2)",
+    ],
+)
+def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
+    with closing(pyrqlite.connect(":memory:", embedded={"fk": True})) as connection:
+        connection.executescript(f"""
+            CREATE TABLE a (id INTEGER PRIMARY KEY);
+            CREATE TABLE b (a REFERENCES a ON DELETE CASCADE ON UPDATE CASCADE);
+            INSERT INTO a VALUES (1); INSERT INTO b VALUES (1); INSERT INTO a VALUES (5); {rest}""")
+        assert answer(connection, "SELECT * FROM b WHERE a = 1") == []
 
 
 def test_a_server_without_fk_keeps_them_off() -> None:

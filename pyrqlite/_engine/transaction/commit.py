@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from time import monotonic
 
@@ -31,8 +30,8 @@ from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     OperationalError,
@@ -54,12 +53,6 @@ _TOO_BUSY = (
     "other clients change what this transaction has read faster than it can be validated: run the transaction "
     "again, or lock what it reads"
 )
-# A path without $ is an error, whose message has the path.
-_CHECK_KEYS = (
-    "SELECT json_extract('{}', printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
-    " FROM pragma_foreign_key_check"
-)
-_VIOLATION = re.compile("<<(.*)>>")
 
 
 class Commit:
@@ -132,7 +125,7 @@ class Commit:
         session, history = self._session, self._history
         items = history.items
         if history.checks_keys:
-            items.append(_CHECK_KEYS)
+            items.append(check_keys())
         if self._lock.holder is not None:
             items.append(lock_queue.release([self._lock.holder]))
         # Other transactions that read these regions conflict with this one.
@@ -165,10 +158,8 @@ class Commit:
                 # A write of a pipeline has failed, perhaps since something that was read has changed.
                 yield from validate(session, history)
             raise failure
-        if history.checks_keys and (found := _VIOLATION.search(answer.results[-1].error or "")):
-            error = statement_error("FOREIGN KEY constraint failed")
-            error.args = (f"{error}: {found[1]}",)
-            raise error
+        if history.checks_keys:
+            raise_violation(answer.results[-1].error or "")
         check_all(answer.results)
         note_rowids(history.writes, answer.results)
         return answer.results
