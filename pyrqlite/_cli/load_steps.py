@@ -37,6 +37,10 @@ _HOW_TO_COMPARE = "`pyrqlite compare URL FILE` shows whether the cluster has the
 def load(options: argparse.Namespace) -> int:
     """Take all steps; return 0 if the cluster then has the data of the file."""
     with connect(options.url) as connection, ExitStack() as stack:
+        if options.is_boot and len(connection.session.options.nodes()) > 1:
+            raise ProgrammingError(
+                "only a single node can be booted: name one in the URL, or use `pyrqlite load`"
+            )
         try:
             source = _open(options, stack)
             contents = _read(source) if source.is_database or options.is_boot else None

@@ -125,3 +125,8 @@ def test_failures(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
     assert main(["backup", url, str(tmp_path / "x"), "--format", "sql", "--vacuum"]) == 1
     assert sorted(path.name for path in tmp_path.iterdir()) == ["bad.db"]
     assert main(["nodes", "http://127.0.0.1:1"]) == 1
+
+
+def test_boot_takes_one_node(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["boot", "http://node1:4001,node2:4001", "not read.db"]) == 1
+    assert "name one in the URL" in capsys.readouterr().err
