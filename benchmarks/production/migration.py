@@ -20,6 +20,7 @@ DROP TABLE IF EXISTS line;
 DROP TABLE IF EXISTS shop_sale;
 CREATE TABLE shop_sale (id INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT, note VARCHAR(50) NOT NULL);
 CREATE TABLE line (sale INTEGER REFERENCES shop_sale (id) ON DELETE CASCADE);
+CREATE INDEX line_sale ON line (sale);
 WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {_ROWS})
 INSERT INTO shop_sale SELECT i, 'note ' || i FROM n;
 INSERT INTO line SELECT id FROM shop_sale
@@ -125,7 +126,7 @@ def measure(binary: Path, directory: Path) -> dict[str, float | str]:
     """Return the figures for Django and Alembic, with and without -fk. LocalCluster finds the same `binary`."""
     figures: dict[str, float | str] = {}
     for server, flags in ("without -fk", []), ("with -fk", ["-fk"]):
-        with LocalCluster(3, directory / f"cluster{len(flags)}", flags=flags) as cluster:
+        with LocalCluster(3, flags=flags) as cluster:
             for tool, migrate in ("Django", _django), ("Alembic", _alembic):
                 for name, value in _beside_writers(cluster.url, migrate).items():
                     figures[f"{tool} {server}: {name}"] = value
