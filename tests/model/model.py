@@ -12,7 +12,7 @@ the same outcome for each of its steps.
 - A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
   cost each client one later conflict that names the schema.
 - A new key is higher than all keys that are there, except those that others have committed since the
-  transaction's first new key in that table. If ROLLBACK TO has undone its row, others may get it again.
+  transaction's first INSERT into that table. If ROLLBACK TO has undone its row, others may get it again.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY. Any other error that SQLite does not raise is a difference.
 """
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from tests.model.oracle import Oracle, contents, contents_of
+from tests.model.oracle import Oracle, contents, contents_of, keys_in
 from tests.model.program import Difference, Mode, Outcome, Step
 
 COMPARED = ("error", "rows", "columns", "rowcount", "lastrowid", "in_transaction")
@@ -202,16 +202,22 @@ class Model:
             self.judge(Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
 
     def _judge_keys(self, step: Step, told: Outcome) -> None:
-        own = [
-            key
-            for earlier, outcome in self._events
-            if earlier.keys and step.keys and earlier.keys.table == step.keys.table
-            for key in outcome.keys
-            if key is not None
+        new = [key for key in told.keys if key is not None]
+        if not (step.keys and new):
+            return
+        table, highest = step.keys.table, self.oracle.highest_key
+        inserts = [
+            each for earlier, each in self._events if earlier.keys and earlier.keys.table == table
         ]
-        highest = self.oracle.highest_key
-        if own and self._first != self._newest:
-            highest = min(highest, own[-1])
-        keys = [highest, *(key for key in told.keys if key is not None)]
-        if keys != sorted(set(keys)):
-            raise Difference("order of keys", f"{step}\n{keys[1:]} after {keys[0]}")
+        own = [key for each in inserts for key in each.keys if key is not None]
+        if inserts and self._first != self._newest:
+            highest = min(
+                highest, max(own[-1:] or keys_in(self.states[self._first], table), default=0)
+            )
+        if new[0] <= highest:
+            # AUTOINCREMENT also spends keys on skipped rows. Nobody has seen those, so they may be given again.
+            seen = {key for state in self.states for key in keys_in(state, table)}.union(own)
+            seen |= {key for (key,) in self.oracle.db.execute(f"SELECT id FROM {table}")} - {*new}
+            highest = max((key for key in seen if key <= highest), default=0)
+        if [highest, *new] != sorted({highest, *new}):
+            raise Difference("order of keys", f"{step}\n{new} after {highest}")

@@ -32,6 +32,12 @@ def contents_of(state: bytes) -> Contents:
         return contents(db.execute)
 
 
+def keys_in(state: bytes, table: str) -> list[int]:
+    with closing(apsw.Connection(":memory:")) as db:
+        db.deserialize("main", state)
+        return [key for (key,) in list[Any](db.execute(f"SELECT id FROM {table}"))]
+
+
 def first_state(setup: Iterable[str]) -> bytes:
     """Return a database file. Rows that break a constraint are left out."""
     with closing(apsw.Connection(":memory:")) as db:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -164,3 +164,19 @@ def test_keys_under_the_database_lock_are_those_of_sqlite(
             assert driver.execute(everything).fetchall() == model.execute(everything).fetchall(), (
                 sql
             )
+
+
+def test_an_upsert_does_not_update_the_row_that_took_its_key(
+    server: RunningServer, other: Connection
+) -> None:
+    """The key was the next one at the first INSERT, which has failed."""
+    other.execute("INSERT INTO u (name) VALUES ('first')")
+    with closing(pyrqlite.sqlite3.connect(server.url)) as one:
+        with pytest.raises(pyrqlite.IntegrityError):
+            one.execute("INSERT INTO u (name) VALUES ('first')")
+        other.execute("INSERT INTO u (name) VALUES ('other')")
+        with suppress(pyrqlite.SerializationError), one:
+            one.execute(
+                "INSERT INTO u (name) VALUES ('one') ON CONFLICT (id) DO UPDATE SET name = 'lost'"
+            )
+    assert other.execute("SELECT name FROM u WHERE id = 2").fetchall() == [("other",)]
