@@ -5,6 +5,7 @@ The methods that talk to the server are generators. `Connection` and `AsyncConne
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
@@ -25,6 +26,7 @@ from pyrqlite._engine.transaction.control import migrating
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._forks import with_lock
+from pyrqlite._lock_keeper import start_keeper
 from pyrqlite._observer import observed
 from pyrqlite._transport.io import Flow
 from pyrqlite._watch import end_watches
@@ -76,9 +78,20 @@ class BaseConnection(Generic[R]):
 
     def _new_session(self) -> Session:
         database = self._acquire()
+        reference = weakref.ref(self)
         return Session(
-            database, database.cluster, self.options, ConnectionState(), self._saved_mode
+            database,
+            database.cluster,
+            self.options,
+            ConnectionState(),
+            self._saved_mode,
+            is_alive=lambda: (connection := reference()) is not None and connection._is_usable(),
+            start_keeper=start_keeper,
         )
+
+    def _is_usable(self) -> bool:
+        """Return whether the program can still call this connection."""
+        return True
 
     def _acquire(self) -> Database:
         """Return the database, with a transport to its nodes."""

@@ -204,7 +204,7 @@ class Connection(BaseConnection[R]):
     def lock(self, name: str) -> None:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
 
-        If other clients wait for it, they go on after two seconds. The commit still detects conflicts.
+        If this process dies or freezes, others go on after about two seconds. The commit still detects conflicts.
 
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
         wait takes more than `lock_timeout` seconds.

@@ -112,6 +112,15 @@ def young_transactions(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def no_lock_keeper(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A busy machine must not decide whether a transaction is old enough for the keeper's requests."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not request.node.get_closest_marker("slow"):
+            patch.setattr("pyrqlite._connection_base.start_keeper", lambda _: None)
+        yield
+
+
 @pytest.fixture(scope="session")
 def rqlited_binary() -> Path:
     """The rqlited program."""

@@ -113,6 +113,7 @@ class Database:
 
     def close(self) -> None:
         """Close the open sockets, or the file."""
+        self.locks.closed.set()
         self.cluster.close()
         if self.local is not None:
             self.local.close()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -134,6 +134,10 @@ class Session:
     options: Options
     state: ConnectionState
     mode: Mode
+    # Whether the connection can still end a transaction. Any thread may call it; it does not keep the connection.
+    is_alive: Callable[[], bool] = lambda: True
+    # Makes sure that the locks of this process are kept between calls: see `_lock_keeper.py`.
+    start_keeper: Callable[[Session], None] = lambda _: None
     # The connection is one of `pyrqlite.sqlite3`, in any mode.
     has_sqlite3_interface: bool = False
     # None between transactions.

@@ -126,6 +126,7 @@ class EmbeddedTransport:
         self, options: TransportOptions, path: str | None, settings: Mapping[str, Any]
     ) -> None:
         self._options, self._path, self._settings = options, path, settings
+        self._is_closed = False
         with_lock(self, EmbeddedTransport._after_fork)
         self._server: _ThisProcess | _OtherProcess | None = self._open()
 
@@ -148,6 +149,8 @@ class EmbeddedTransport:
     def _replace(self, server: _OtherProcess | None) -> _ThisProcess | _OtherProcess:
         """Open the file, or find out who has it open now."""
         with self._lock:
+            if self._is_closed:  # nobody would close the file again
+                raise OperationalError("the database was closed while a request ran")
             if self._server is server or self._server is None:
                 if server is not None:
                     server.close()
@@ -179,5 +182,7 @@ class EmbeddedTransport:
             self._server = None  # the parent has the file open
 
     def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
         if self._server is not None:
             self._server.close()

@@ -278,7 +278,8 @@ def test_the_lock_of_a_dead_client_ends(
     """Nobody waits for as long as it takes, but many try."""
     monkeypatch.setattr("pyrqlite._engine.transaction.locks._LOCK_SECONDS", 0.2)
     one.execute("INSERT INTO t(id) VALUES (1)")
-    impatient = connect(isolation_level="", lock_timeout=0)
+    # It shares nothing with `one`, for which no keeper answers.
+    impatient = connect(isolation_level="", lock_timeout=0, max_redirects=8)
     attempts = 0
     while True:
         attempts += 1

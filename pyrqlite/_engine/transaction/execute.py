@@ -159,12 +159,14 @@ def _lock_first(session: Session, transaction: Transaction, statement: Statement
     """
     if session.mode.like_sqlite3:
         writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
-        if writes or statement.locks or session.has_conflicted:
-            yield from transaction.lock.acquire(frozenset({WHOLE_DATABASE}))
+        is_asked_for = writes or statement.locks
+        if is_asked_for or session.has_conflicted:
+            whole = frozenset({WHOLE_DATABASE})
+            yield from transaction.lock.acquire(whole, is_optional=not is_asked_for)
     elif session.contended_names and not transaction.history.has_used_data:
         names, session.contended_names = session.contended_names, frozenset()
         if not statement.locks:
-            yield from transaction.lock.acquire(names)
+            yield from transaction.lock.acquire(names, is_optional=True)
 
 
 def _schema(

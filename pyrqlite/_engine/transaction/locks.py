@@ -1,65 +1,110 @@
-"""Locks of transactions: wait for one, and release it. `_engine/transaction/lock_queue.py` has the queue."""
+"""Locks of transactions: wait for one, and release it. `_engine/transaction/lock_queue.py` has the queue.
+
+A lock that the program has asked for is kept as long as its connection lives. A lock that the driver takes after a
+conflict is *optional*: the program knows nothing of it, so it causes no long wait on either side.
+"""
 
 from __future__ import annotations
 
+import math
+import os
 import time
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from concurrent.futures import Future
 from contextlib import suppress
+from typing import TypeVar
 
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
-from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable
+from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable, send_statements
 from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._plan.driver_tables import QUEUE
-from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.endpoints import QUERY, REQUEST
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._transport.io import Flow, Sleep
+from pyrqlite._transport.io import Flow, RequestKind, Sleep
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 
-# Who holds a lock for longer may be gone. If not, its commit is validated like any other.
+T = TypeVar("T")
+
+# Who leaves a challenge open for longer may be gone. If not, its commit is validated like any other.
 _LOCK_SECONDS = 2.0
-# Who never waits for so long overtakes a holder that is older. Else the lock of a dead one could stay for good.
+# Who never waits for so long overtakes if the challenge is older. Else the lock of a dead one could stay for good.
 _FORGOTTEN_SECONDS = 60.0
+# As parts of `_LOCK_SECONDS`: the pause before each challenge, a request that shows a stalled cluster, and how long
+# an optional lock is waited for while one holder stays first.
+_CHALLENGE_PART, _STALL_PART, _OPTIONAL_PART = 0.25, 0.5, 1.5
 # Nothing can wake another process. It asks after a pause for each holder ahead, which grows while the first stays.
 _FIRST_PAUSE_SECONDS, _PAUSE_GROWTH, _LONGEST_PAUSE_SECONDS = 0.004, 1.5, 0.1
 
 
 class _LockTimer:
-    """Tells when to overtake the holder that is first, and when to give up."""
+    """Tells a waiter when to challenge the holder that is first, when to overtake it, and when to give up."""
 
-    def __init__(self, queue: lock_queue.LocalQueue, timeout: float | None) -> None:
-        self._queue, self._timeout = queue, timeout
+    def __init__(self, session: Session, *, is_optional: bool) -> None:
+        self._queue, self._cluster = session.database.locks, session.cluster
+        self._timeout, self._is_optional = lock_timeout(session), is_optional
         self._began = time.monotonic()
+        self._challenge_seen_at = -math.inf
 
-    def may_overtake(self, first: str) -> bool:
-        """Return whether `first` has been first for `_LOCK_SECONDS`.
-
-        After `timeout` seconds, an age of `_FORGOTTEN_SECONDS` is enough. Younger ones raise OperationalError.
-        """
+    def _seconds_seen(self, holder_or_challenge: str) -> float:
         now = time.monotonic()
-        if now - self._queue.first_since(first, now) > _LOCK_SECONDS:
-            return True
-        if self._timeout is not None and now - self._began > self._timeout:
-            if lock_queue.age(first) > _FORGOTTEN_SECONDS:
-                return True
+        return now - self._queue.first_since(holder_or_challenge, now)
+
+    def _seconds_left(self) -> float:
+        return math.inf if self._timeout is None else self._began + self._timeout - time.monotonic()
+
+    def _is_over(self, first: str) -> bool:
+        return self._seconds_left() < 0 or (
+            self._is_optional and self._seconds_seen(first) > _LOCK_SECONDS * _OPTIONAL_PART
+        )
+
+    def has_expired(self, first: str) -> bool:
+        """Return whether a holder of this process has had an optional lock for too long."""
+        return self._seconds_seen(first) > _LOCK_SECONDS and first not in self._queue.kept()
+
+    def is_challenge_due(self, first: str) -> bool:
+        """Return whether to challenge a holder that has no open challenge."""
+        quiet = min(self._seconds_seen(first), time.monotonic() - self._challenge_seen_at)
+        return quiet > _LOCK_SECONDS * _CHALLENGE_PART or self._is_over(first)
+
+    def is_unanswered(self, challenge: str) -> bool:
+        """Return whether this challenge has been open for too long."""
+        self._challenge_seen_at = time.monotonic()
+        return self._seconds_seen(challenge) > _LOCK_SECONDS or (
+            self._seconds_left() < 0 and lock_queue.age(challenge) > _FORGOTTEN_SECONDS
+        )
+
+    def pause(self, first: str, seconds: float) -> float | None:
+        """Return how long to sleep, at most `seconds`; None to go on without the lock, if that is optional.
+
+        Raises OperationalError after the timeout.
+        """
+        if self._seconds_left() < 0:
             error = statement_error("database is locked")  # programs compare the complete text
             error.add_note(
                 f"Others had the lock for longer than lock_timeout, {self._timeout} s. "
                 "Keep transactions short, or raise it."
             )
             raise error
-        return False
+        if self._is_optional and self._seconds_seen(first) > _LOCK_SECONDS * _OPTIONAL_PART:
+            return None
+        return max(min(seconds, self._seconds_left()), 0.0)
 
-    def seconds_left(self, first: str) -> float:
-        """Return for how long `may_overtake` will say no."""
-        now = time.monotonic()
-        end = self._queue.first_since(first, now) + _LOCK_SECONDS
-        if self._timeout is not None:
-            end = min(end, self._began + self._timeout)
-        return max(end - now, 0.0)
+    def next_look(self, first: str) -> float:
+        """Return in how many seconds to look at a holder of this process again, if nothing wakes the waiter."""
+        left = _LOCK_SECONDS - self._seconds_seen(first)
+        return left if left > 0 else _LOCK_SECONDS * _CHALLENGE_PART
+
+    def excusing(self, flow: Flow[T]) -> Flow[T]:
+        """Run a request of the waiter. If the cluster fails or stalls, the holder cannot answer either."""
+        sent_at = time.perf_counter()
+        result = yield from flow
+        is_slow = time.perf_counter() - sent_at > _LOCK_SECONDS * _STALL_PART > 0
+        if is_slow or self._cluster.failed_at > sent_at:
+            self._queue.forget_challenges()
+        return result
 
 
 def lock_timeout(session: Session) -> float | None:
@@ -77,6 +122,7 @@ class Lock:
         self._session = session
         # The name on its tickets; None unless it is held or waited for.
         self.holder: str | None = None
+        self._process = 0
         # It has made all other writers wait, also those that ask for no lock.
         self.has_hold = False
 
@@ -87,52 +133,74 @@ class Lock:
         with suppress(OperationalError):  # it only saves conflicts
             yield from send_repeatable(self._session, [versions.hold(until)])
 
-    def acquire(self, names: frozenset[str]) -> Flow[None]:
+    def acquire(self, names: frozenset[str], *, is_optional: bool = False) -> Flow[None]:
         """Wait until nobody else holds a lock of these names.
 
         Raises OperationalError, "database is locked", if that takes longer than the option `lock_timeout`.
-        A holder that keeps others waiting for too long is overtaken. If the lock is held already, this does
-        nothing: to wait for a second one could lead to a deadlock.
+        A holder that is dead is overtaken. If the lock is held already, this does not wait: to wait for a second
+        one could lead to a deadlock.
         """
+        session, queue = self._session, self._session.database.locks
+        if self.holder is not None and not is_optional:
+            queue.keep(self.holder, names)
         if self.holder is not None or not names:
             return
-        database = self._session.database
         holder = self.holder = lock_queue.new_holder()
-        timer = _LockTimer(database.locks, lock_timeout(self._session))
-        wakeup = database.locks.join(names, holder)
+        self._process = os.getpid()
+        timer = _LockTimer(session, is_optional=is_optional)
         try:
-            yield from release_locks(self._session)
-            yield from self._wait_in_process(holder, wakeup, timer)
-            yield from self._wait_in_cluster(names, holder, timer)
-        except BaseException:
+            wakeup = queue.join(names, holder, session.is_alive)
+            if not is_optional:
+                queue.keep(holder, names)
+            session.start_keeper(session)
+            yield from release_locks(session)
+            is_first = (yield from self._wait_in_process(holder, wakeup, timer)) and (
+                yield from self._wait_in_cluster(names, holder, timer)
+            )
+        except BaseException as error:
             self.abandon()
+            if isinstance(error, OperationalError) and error.sqlite_errorname == "SQLITE_BUSY":
+                yield from release_locks(session)  # else the next waiter would wait for this one
             raise
+        if not is_first:
+            yield from self.release()
 
-    def _wait_in_process(self, holder: str, wakeup: Future[None], timer: _LockTimer) -> Flow[None]:
+    def _wait_in_process(self, holder: str, wakeup: Future[None], timer: _LockTimer) -> Flow[bool]:
         queue = self._session.database.locks
         while (other := queue.first_before(holder)) is not None:
-            if timer.may_overtake(other):
-                queue.leave(other)
+            if not queue.is_alive(other) or timer.has_expired(other):
+                queue.abandon(other)
+                yield from release_locks(self._session)
+            elif (seconds := timer.pause(other, timer.next_look(other))) is None:
+                return False
             else:
-                yield Sleep(timer.seconds_left(other), wakeup)
+                yield Sleep(seconds, wakeup)
+        return True
 
-    def _wait_in_cluster(self, names: frozenset[str], holder: str, timer: _LockTimer) -> Flow[None]:
+    def _wait_in_cluster(self, names: frozenset[str], holder: str, timer: _LockTimer) -> Flow[bool]:
         session = self._session
         query = lock_queue.first_other(names, holder)
         take = [lock_queue.take(names, holder), query]
-        results = yield from retry_missing_table(session, QUEUE, lambda: _send(session, *take))
+        results = yield from timer.excusing(
+            retry_missing_table(session, QUEUE, lambda: _send(session, *take))
+        )
         previous, pause = None, 0.0
         while (row := results[-1].check().values[0])[0] is not None:
-            other, ahead, _ = row
+            other, ahead, challenge = row
             pause = pause * _PAUSE_GROWTH if other == previous else _FIRST_PAUSE_SECONDS * ahead
             previous, pause = other, min(pause, _LONGEST_PAUSE_SECONDS)
-            if timer.may_overtake(other):
-                yield from _send(session, lock_queue.release([other]))
+            if challenge is None and timer.is_challenge_due(other):
+                yield from send_repeatable(session, [lock_queue.challenge(other)])
+            if challenge is not None and timer.is_unanswered(challenge):
+                yield from _send(session, lock_queue.overtake(challenge))
+            elif (seconds := timer.pause(other, pause)) is None:
+                return False
             else:
-                yield Sleep(min(pause, timer.seconds_left(other)))
-            results = (yield from send_query(session, [query])).results
+                yield Sleep(seconds)
+            results = (yield from timer.excusing(send_query(session, [query]))).results
             if results[-1].error == f"no such table: {QUEUE}":
-                return  # a restore has ended all locks
+                break  # a restore has ended all locks
+        return True
 
     def release(self) -> Flow[None]:
         """Give the lock up, and delete its tickets."""
@@ -143,9 +211,10 @@ class Lock:
         """Give the lock up without a request. The next `release_locks` deletes its tickets."""
         if self.has_hold:
             self.has_hold, self._session.has_abandoned_hold = False, True
-        if self.holder is not None:
-            self._session.database.locks.abandoned.add(self.holder)
-            self.leave_queue()
+        # The tickets that a forked process knows of are those of its parent.
+        if self.holder is not None and self._process == os.getpid():
+            self._session.database.locks.abandon(self.holder)
+        self.holder = None
 
     def leave_queue(self) -> None:
         """Let the next transaction of this process go on. The caller sees to the tickets."""
@@ -223,3 +292,13 @@ def release_locks(session: Session) -> Flow[None]:
             yield from with_deadline(_send(session, lock_queue.release(holders)), _LOCK_SECONDS)
     except OperationalError:
         abandoned |= holders  # the next transaction tries again; others overtake them meanwhile
+
+
+def answer_challenges(session: Session, holders: Set[str]) -> Flow[None]:
+    """Tell the waiters of other processes that these holders live. If nobody has asked, this only reads."""
+    # As a READ it might have to show this process's writes, and so wait behind a slow one.
+    query, timeout = [lock_queue.challenged()], session.options.timeout
+    found = yield from send_statements(session, QUERY, query, timeout, RequestKind.ADMIN)
+    with suppress(ProgrammingError):  # without the table there are no challenges
+        if asked := holders & {row[0] for row in found.results[0].check().values}:
+            yield from _send(session, lock_queue.answer(asked))

@@ -1,0 +1,66 @@
+"""The thread that keeps the locks of a process while its program sleeps, computes or waits.
+
+It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. All transactions on one
+database share it, and it looks only at those that it has seen before. So a short transaction costs nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import replace
+
+from pyrqlite._cluster.send import logger
+from pyrqlite._engine.database import Database
+from pyrqlite._engine.session import ConnectionState, Session
+from pyrqlite._engine.transaction.locks import answer_challenges, release_locks
+from pyrqlite._engine.transaction.mode import Mode
+from pyrqlite._runner import run
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import Error
+from pyrqlite.options import Options
+
+# Several rounds fit into the time that a waiter gives a challenge.
+_ROUND_SECONDS = 0.5
+_IDLE_SECONDS = 30.0
+_TIMEOUT_SECONDS = 10.0
+
+
+def start_keeper(session: Session) -> None:
+    """Start the thread for the database of this session, unless it runs."""
+    queue = session.database.locks
+    is_private = session.options.is_embedded and session.options.embedded_path is None
+    if is_private or not queue.claim_keeper():  # no other process reaches a database in memory
+        return
+    arguments = (session.database, session.options)
+    try:
+        threading.Thread(target=_keep, args=arguments, name="pyrqlite locks", daemon=True).start()
+    except RuntimeError as error:  # Python is exiting, and a function of `atexit` writes
+        logger.debug("long transactions may lose their locks: %s", error)
+        queue.retire_keeper(None)
+
+
+def _keep(database: Database, options: Options) -> None:
+    queue = database.locks
+    options = replace(options, timeout=_TIMEOUT_SECONDS)
+    session = Session(database, database.cluster, options, ConnectionState(), Mode())
+    known: set[str] = set()
+    while not (queue.closed.wait(_ROUND_SECONDS) or queue.retire_keeper(_IDLE_SECONDS)):
+        before, known = known, queue.holders() | queue.abandoned
+        if not (old := before & known):
+            continue
+        try:
+            run(keep_locks(session, old), database.cluster.open_transport().send)
+        except Error as error:
+            logger.debug("the locks were not kept in this round: %s", error)
+
+
+def keep_locks(session: Session, holders: set[str]) -> Flow[None]:
+    """Answer for those of these holders that live, and delete the tickets of the others."""
+    queue = session.database.locks
+    for holder in holders:
+        if not queue.is_alive(holder):
+            queue.abandon(holder)
+    if kept := holders & queue.kept():
+        yield from answer_challenges(session, kept)
+    if holders & queue.abandoned:
+        yield from release_locks(session)
