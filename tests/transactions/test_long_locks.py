@@ -118,6 +118,22 @@ def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clo
     assert query(waiter, f"SELECT * FROM {QUEUE}") == []
 
 
+def test_a_waiter_that_was_overtaken_waits_again(
+    connect: Connect, other: Connection, clock: Clock
+) -> None:
+    holder, waiter = connect(), connect(lock_timeout=3, max_redirects=8)
+    holder.lock("report")
+    [(name,)] = query(other, f"SELECT holder FROM {QUEUE}")
+
+    def overtake_waiter() -> None:
+        other.execute(f"DELETE FROM {QUEUE} WHERE holder <> ?", [name])
+        keep(holder)
+
+    clock.each_round = overtake_waiter
+    with pytest.raises(OperationalError, match="database is locked"):
+        waiter.lock("report")
+
+
 def test_a_stalled_cluster_does_not_count_against_the_holder(
     connect: Connect, clock: Clock
 ) -> None:

@@ -64,6 +64,11 @@ def first_other(names: Iterable[str], holder: str) -> Item:
     )
 
 
+def count_tickets(holder: str) -> Item:
+    """Return the query for the number of a holder's tickets."""
+    return item(f"SELECT count(*) FROM {QUEUE} WHERE holder = ?", [holder])
+
+
 def first(names: Iterable[str]) -> Item:
     """Return the query for the lowest ticket for any of these names."""
     asked = sorted(names)

@@ -180,10 +180,15 @@ class Lock:
     def _wait_in_cluster(self, names: frozenset[str], holder: str, timer: _LockTimer) -> Flow[bool]:
         session = self._session
         query = lock_queue.first_other(names, holder)
-        take = [lock_queue.take(names, holder), query]
-        results = yield from timer.excusing(
-            retry_missing_table(session, QUEUE, lambda: _send(session, *take))
-        )
+        own = lock_queue.count_tickets(holder)
+
+        def take() -> Flow[Sequence[Result]]:
+            items = [lock_queue.take(names, holder), query]
+            return timer.excusing(
+                retry_missing_table(session, QUEUE, lambda: _send(session, *items))
+            )
+
+        results = yield from take()
         previous, pause = None, 0.0
         while (row := results[-1].check().values[0])[0] is not None:
             other, ahead, challenge = row
@@ -197,9 +202,10 @@ class Lock:
                 return False
             else:
                 yield Sleep(seconds)
-            results = (yield from timer.excusing(send_query(session, [query]))).results
-            if results[-1].error == f"no such table: {QUEUE}":
-                break  # a restore has ended all locks
+            results = (yield from timer.excusing(send_query(session, [own, query]))).results
+            if results[0].error == f"no such table: {QUEUE}" or not results[0].check().values[0][0]:
+                # A restore has ended all locks, or this process was frozen and others have overtaken it.
+                results = yield from take()
         return True
 
     def release(self) -> Flow[None]:
