@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import uuid
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from sqlalchemy import URL
 
 MEMORY = ":memory:"
+_NAME = re.compile(r"[\w-]+")
 
 
 def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
@@ -26,13 +28,14 @@ def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
         raise exc.ArgumentError("an @ in the URL's password has to be written as %40")
     options = dict(_from_query(url))
     hosts = [*([url.host] if url.host else []), *options.pop("host", [])]
-    if url.database:
-        if hosts or url.port or url.username:
-            raise exc.ArgumentError(
-                "an rqlite server has one database, without a name: leave out the path. For a server in "
-                "this process leave out the host: rqlite:///app.db or rqlite:///:memory:"
-            )
+    if url.database and not (hosts or url.port or url.username):
         return _in_process(url.database), options
+    # Some programs demand a name. Anything else is meant as a file, or as the prefix of a proxy.
+    if url.database and not _NAME.fullmatch(url.database):
+        raise exc.ArgumentError(
+            "a cluster has one database: after the host write no path, or a plain name such as /app. For a "
+            "file leave out the host: rqlite:///app.db or rqlite:///:memory:"
+        )
     if hosts:
         options["host"] = ",".join(hosts)
     if url.port is not None:

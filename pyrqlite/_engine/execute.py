@@ -28,7 +28,7 @@ from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import begins_with_common_tables
 from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
-from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
+from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._transport.io import Flow
@@ -116,6 +116,10 @@ def _dispatch(
     refuse(statement)
     if session.state.settings:
         statement = yield from apply_settings(session, statement)
+    if is_maintenance(statement) and not _is_in_sqlite_transaction(session):
+        # An open transaction stays open: its commit still has to validate what it has read.
+        prepared = prepare(session, plan(statement, None), rows, options)
+        return (yield from _execute_other(session, prepared, options))
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
     was_open = session.transaction is not None
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
@@ -138,6 +142,13 @@ def _dispatch(
         query = Query(statement, prepared.statement, prepared.values)
         return (yield from read(session, query, options))
     return (yield from _execute_other(session, prepared, options))
+
+
+def _is_in_sqlite_transaction(session: Session) -> bool:
+    """Return whether `sqlite3` would be in a transaction now. There, reads alone begin none."""
+    if session.has_sqlite3_interface and session.mode.is_always_open:
+        return True  # `autocommit=False`
+    return session.transaction is not None and not session.transaction.has_only_read
 
 
 def _execute_other(session: Session, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:

@@ -60,6 +60,9 @@ def answer_setting(session: Session, statement: Statement, options: CallOptions)
     """Return what SQLite answers to a PRAGMA that was accepted: some return the value that holds."""
     if pragma_name(statement) == "busy_timeout":
         return Outcome([("timeout", "")], [(round((lock_timeout(session) or 0) * 1000),)])
+    if pragma_name(statement) == "wal_checkpoint":
+        # The nodes do that themselves. This is SQLite's answer if it has no log to copy.
+        return Outcome([("busy", ""), ("log", ""), ("checkpointed", "")], [(0, -1, -1)])
     if reads_own_setting(statement):
         name = pragma_name(statement)
         return Outcome([(name, "")], [(int(name in session.state.settings),)])
@@ -81,7 +84,7 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
     if "case_sensitive_like" in settings:
         statement = with_case_sensitive_like(statement)
     if "query_only" in settings and (
-        statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
+        statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION, StatementKind.MAINTENANCE)
         or (
             statement.kind is StatementKind.PRAGMA
             and pragma_kind(statement) is PragmaKind.WRITE

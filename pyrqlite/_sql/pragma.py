@@ -172,12 +172,26 @@ def sees_writes(statement: Statement) -> bool:
     return pragma_name(statement) in _SEEING_WRITES
 
 
+def is_maintenance(statement: Statement) -> bool:
+    """Return whether the statement only tidies the file or its statistics, and changes no data."""
+    name = pragma_name(statement)
+    return statement.kind is StatementKind.MAINTENANCE or name in ("optimize", "incremental_vacuum")
+
+
 def refuse(statement: Statement) -> None:
     """Raise NotSupportedError, with what to do instead, for what changes only one connection."""
     if statement.kind is StatementKind.ATTACHMENT:
         raise NotSupportedError(
             "ATTACH and DETACH change one connection of a node, and rqlite has one database: "
             "use a cluster of its own for each database"
+        )
+    if (
+        statement.verb == "VACUUM"
+        and isinstance(statement.tree, tree.Maintenance)
+        and statement.tree.into is not None
+    ):
+        raise NotSupportedError(
+            "VACUUM INTO would write a file on each node, and none here: use connection.admin.backup()"
         )
     if statement.is_temporary:
         raise NotSupportedError(

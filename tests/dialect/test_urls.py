@@ -32,6 +32,9 @@ def test_schemes(scheme: str) -> None:
     [
         ("rqlite://", {}),
         ("rqlite://db:4003/", {"host": "db", "port": 4003}),
+        ("rqlite://db:4003/app", {"host": "db", "port": 4003}),
+        ("sqlite+rqlite://[a:1,b:2]/home-assistant_v2", {"host": "a:1,b:2"}),
+        ("rqlite+aiopyrqlite://db/app?level=none", {"host": "db", "level": "none"}),
         ("rqlite://a,b,c:4003/", {"host": "a,b,c", "port": 4003}),
         ("rqlite://?host=a:4001&host=b:4003", {"host": "a:4001,b:4003"}),
         ("rqlite://ann@[a:4001,b:4003]/", {"host": "a:4001,b:4003", "user": "ann"}),
@@ -89,7 +92,11 @@ def test_in_process() -> None:
 @pytest.mark.parametrize(
     ("url", "says"),
     [
-        ("rqlite://db/app", "one database"),
+        ("rqlite://data/app.db", "one database"),
+        ("rqlite://db:4001/proxy/prefix", "one database"),
+        ("rqlite://db/prefix/", "one database"),
+        ("rqlite://db/:memory:", "one database"),
+        ("rqlite:///app.db?host=db", "one database"),
         ("rqlite://db/?levle=none", "levle"),
         ("rqlite://db/?timeout=soon", "option timeout .* not valid"),
         ("rqlite://db/?timeout=1&timeout=2", "twice"),

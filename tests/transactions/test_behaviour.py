@@ -237,6 +237,7 @@ class TestModes:
     def test_queued_writes_and_vacuum_are_refused(self, one: Connection) -> None:
         with pytest.raises(NotSupportedError):
             one.execute("INSERT INTO t(id) VALUES (1)", queue=True)
+        one.execute("INSERT INTO t(id) VALUES (1)")
         with pytest.raises(OperationalError, match="VACUUM"):
             one.execute("VACUUM")
 

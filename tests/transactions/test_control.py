@@ -299,12 +299,13 @@ def test_a_setting_may_be_asked_for_that_is_so_already(after: str, one: Connecti
     assert one.in_transaction is bool(after)
 
 
-TUNING = ["synchronous = OFF", "cache_size = -2000", "temp_store(MEMORY)", "wal_checkpoint(FULL)"]
+TUNING = ["synchronous = OFF", "cache_size = -2000", "temp_store(MEMORY)"]
 
 
 def test_settings_that_only_tune_change_nothing(one: Connection) -> None:
     for setting in TUNING:
         assert one.execute(f"PRAGMA {setting}").description is None
+    assert one.execute("PRAGMA wal_checkpoint(FULL)").fetchall() == [(0, -1, -1)]
     assert one.execute("PRAGMA main.journal_mode = DELETE").fetchall() == [("wal",)]
     assert len(one.execute("PRAGMA busy_timeout = 1").fetchall()) == 1
     assert not one.in_transaction

@@ -98,6 +98,12 @@ class Transaction:
         """Whether it waits for a commit or a rollback."""
         return self.status in (Status.ACTIVE, Status.FAILED)
 
+    @property
+    def has_only_read(self) -> bool:
+        """Whether it began by itself, and has neither written nor failed."""
+        history = self.history
+        return not (self.is_explicit or history.writes or history.savepoints or self.error)
+
     # Begin
 
     @classmethod
