@@ -11,14 +11,24 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from .database import DatabaseInUse
+    from .libraries import ExtensionError
     from .local import Handler, open_database
     from .server import TLS, EmbeddedServer, Options
 
-__all__ = ["TLS", "DatabaseInUse", "EmbeddedServer", "Handler", "Options", "open_database"]
+__all__ = [
+    "TLS",
+    "DatabaseInUse",
+    "EmbeddedServer",
+    "ExtensionError",
+    "Handler",
+    "Options",
+    "open_database",
+]
 
 _HOMES = {
     "DatabaseInUse": "database",
     "EmbeddedServer": "server",
+    "ExtensionError": "libraries",
     "Handler": "local",
     "Options": "server",
     "TLS": "server",

@@ -78,6 +78,7 @@ def replace(database: Database, data: Iterable[bytes], time_limit: float) -> Non
             _set_mode(file, _DELETE)
         try:
             with closing(apsw.Connection(path)) as source:
+                database.libraries.load(source)  # an index or a CHECK may call their functions
                 end = monotonic() + time_limit
                 source.set_progress_handler(lambda: monotonic() > end, 1000)
                 for (problem,) in source.execute("PRAGMA quick_check").fetchall():
@@ -156,6 +157,7 @@ def _vacuum(database: Database, path: str) -> None:
     # Clients' sessions may not write files.
     with closing(apsw.Connection(database.path, flags=apsw.SQLITE_OPEN_READONLY)) as connection:
         connection.set_busy_timeout(5_000)
+        database.libraries.load(connection)
         connection.execute("VACUUM INTO ?", (path,))
 
 

@@ -15,6 +15,7 @@ import apsw
 from .auth import CredentialsError
 from .database import FSYNC_MODES, DatabaseInUse
 from .durations import parse_duration
+from .libraries import ExtensionError
 from .queued import Settings
 from .server import TLS, EmbeddedServer, Options
 
@@ -39,7 +40,7 @@ def main(words: list[str] | None = None) -> int:
             while not stop.wait(1.0):  # Windows delivers no signal to a wait without an end
                 if sys.getallocatedblocks() < blocks + 50_000:
                     gc.collect()
-    except (DatabaseInUse, CredentialsError, OSError, apsw.Error) as exc:
+    except (DatabaseInUse, CredentialsError, ExtensionError, OSError, apsw.Error) as exc:
         print(f"rqlite_embedded: {exc}", file=sys.stderr)
         return 1
     return 0
@@ -80,6 +81,7 @@ def parse(words: list[str]) -> tuple[str, Options]:
         fk=flags.fk,
         fsync=flags.fsync,
         extensions=flags.extensions,
+        extensions_path=flags.extensions_path,
         auth=flags.auth,
         tls=tls if flags.http_cert else None,
         allow_origin=flags.http_allow_origin,
@@ -117,6 +119,7 @@ def _parser() -> ArgumentParser:
     modes = {"choices": FSYNC_MODES, "default": "full"}
     value("fsync", "MODE", "full (survive power loss), normal or off (default full)", **modes)
     switch("extensions", "offer what loaded extensions give a rqlited: math, REGEXP, hashes")
+    value("extensions-path", "PATHS", "SQLite extensions: files, folders or archives, with commas")
     limit = {"type": parse_duration, "default": _DEFAULTS.time_limit}
     value("time-limit", "DURATION", "longest time for a request's statements (default 1m)", **limit)
     value("node-id", "NAME", "name of the node (default 1)", default=_DEFAULTS.node_id)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import tempfile
 import threading
 import weakref
@@ -19,6 +18,7 @@ from filelock import lock_descriptor
 
 from .execution import Call
 from .functions import hide_functions
+from .libraries import Libraries, remove_folder
 from .plans import Plans, is_explain
 from .session import PrepareError, Session
 from .writer import Writer
@@ -59,17 +59,19 @@ class Database:
         fk: bool = False,
         fsync: Fsync = "full",
         extensions: bool = False,
+        extensions_path: str = "",
         size_limit: float = inf,
     ) -> None:
         self.fk = fk
         self.extensions = extensions
+        self.libraries = Libraries(extensions_path)
         self._size_limit = size_limit
         self.fsync = fsync if path is not None else "off"
         self._remove_files: Callable[[], object] = lambda: None
         if path is None:
             folder = tempfile.mkdtemp(prefix="rqlite-")
             # Also at the end of the process, for those who never close.
-            self._remove_files = weakref.finalize(self, _remove, folder, os.getpid())
+            self._remove_files = weakref.finalize(self, remove_folder, folder, os.getpid())
             path = os.path.join(folder, "db.sqlite")
         self.path = os.path.realpath(path)  # two names of a file must not have two locks
         self._state = StateFile(self.path + "-lock")
@@ -221,18 +223,13 @@ class Database:
 
     def _session(self, connection: apsw.Connection, plans: Plans) -> Session:
         _configure(connection, self.fk, self.extensions)
+        self.libraries.load(connection)
         if self._size_limit != inf:
             # A value is copied several times on its way.
             connection.limit(apsw.SQLITE_LIMIT_LENGTH, int(self._size_limit / 4))
         session = Session(connection, plans, self._size_limit)
         self._sessions.add(session)
         return session
-
-
-def _remove(folder: str, owner: int) -> None:
-    """Remove a folder, but not in a process that was forked from its owner."""
-    if os.getpid() == owner:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 class StateFile:

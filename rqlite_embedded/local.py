@@ -132,18 +132,23 @@ def open_database(
     fk: bool = False,
     fsync: Fsync = "full",
     extensions: bool = False,
+    extensions_path: str | os.PathLike[str] = "",
 ) -> Handler:
     """Open an SQLite file (``app.db``, ``file:app.db``) for requests from this process.
 
     None and ``:memory:`` give a temporary database. Raises DatabaseInUse, which tells how to reach the process
-    that has the file open.
+    that has the file open. Raises ExtensionError if an extension of ``extensions_path`` cannot be loaded.
     """
     file = locate(path, directory=False)
+    settings: dict[str, Any] = {
+        "fk": fk,
+        "fsync": fsync,
+        "extensions": extensions,
+        "extensions_path": os.fspath(extensions_path),
+    }
     if file is not None and any(handler.has_open(file) for handler in _inherited):
-        _open_in_new_process(
-            os.path.realpath(file), {"fk": fk, "fsync": fsync, "extensions": extensions}
-        )
-    database = Database(file, fk=fk, fsync=fsync, extensions=extensions)
+        _open_in_new_process(os.path.realpath(file), settings)
+    database = Database(file, **settings)
     handler = Handler(Service(database, Node(api_addr="localhost")))
     if file is not None:
         try:

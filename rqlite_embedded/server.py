@@ -49,7 +49,7 @@ class Options:
     """How to serve a database.
 
     ``auth`` names a credential file; ``time_limit`` is the most that the statements of one request
-    may take, in seconds.
+    may take, in seconds. ``extensions_path`` names SQLite extensions, as rqlited's flag does.
     """
 
     host: str = "127.0.0.1"
@@ -60,6 +60,7 @@ class Options:
     fk: bool = False
     fsync: Fsync = "full"
     extensions: bool = False
+    extensions_path: str = ""
     auth: str = ""
     tls: TLS | None = None
     allow_origin: str = ""
@@ -89,7 +90,7 @@ class EmbeddedServer:
         return f"{scheme}://{_address(self.options.host, self.port)}"
 
     def start(self) -> EmbeddedServer:
-        """Serve; return when requests are answered. Raises DatabaseInUse, OSError."""
+        """Serve; return when requests are answered. Raises DatabaseInUse, ExtensionError, OSError."""
         options = self.options
         credentials = Credentials.load(options.auth) if options.auth else None
         tls = options.tls.context() if options.tls else None
@@ -99,6 +100,7 @@ class EmbeddedServer:
             fk=options.fk,
             fsync=options.fsync,
             extensions=options.extensions,
+            extensions_path=options.extensions_path,
             size_limit=_LARGEST_RESULT,
         )
         service = Service(

@@ -27,6 +27,9 @@ def add_commands(commands: Commands) -> None:
         "--dir", help="keep the data in this directory (default: remove it at the end)"
     )
     cluster.add_argument("--fk", action="store_true", help="enforce foreign keys")
+    cluster.add_argument(
+        "--extensions-path", metavar="PATHS", help="SQLite extensions to load, as for rqlited"
+    )
     cluster.set_defaults(run=_cluster)
 
 
@@ -43,7 +46,10 @@ def _cluster(options: argparse.Namespace) -> int:
         signal.signal(signal.SIGQUIT, end)
     if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # not nohup
         signal.signal(signal.SIGHUP, end)
-    cluster = LocalCluster(options.nodes, options.dir, options.port, ["-fk"] if options.fk else [])
+    flags = ["-fk"] if options.fk else []
+    if options.extensions_path:
+        flags += ["-extensions-path", options.extensions_path]
+    cluster = LocalCluster(options.nodes, options.dir, options.port, flags)
     # If the terminal is closed, reading fails first, and the signal may interrupt the cleanup.
     atexit.register(cluster.stop)
     with contextlib.suppress(KeyboardInterrupt), cluster:

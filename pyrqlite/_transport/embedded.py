@@ -159,7 +159,7 @@ class EmbeddedTransport:
 
     def _open(self) -> _ThisProcess | _OtherProcess:
         try:
-            from rqlite_embedded import DatabaseInUse, open_database
+            from rqlite_embedded import DatabaseInUse, ExtensionError, open_database
         except ImportError as error:
             raise NotSupportedError(
                 f"the embedded server cannot be loaded ({error}): "
@@ -167,7 +167,7 @@ class EmbeddedTransport:
             ) from error
         try:
             return _ThisProcess(self._options, open_database(self._path, **self._settings))
-        except TypeError as error:
+        except (TypeError, ExtensionError) as error:
             raise InterfaceError(f"the option embedded: {error}") from error
         except Exception as error:  # from the operating system or SQLite
             if isinstance(error, DatabaseInUse) and error.password:

@@ -1,0 +1,80 @@
+"""SQLite extensions in shared libraries: the flag ``-extensions-path``."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+import weakref
+from pathlib import Path
+
+import apsw
+
+
+class ExtensionError(RuntimeError):
+    """An extension cannot be found or loaded."""
+
+
+class Libraries:
+    """The libraries that paths name. Commas separate the paths. Raises ExtensionError.
+
+    A path is a library, or a directory, ``.zip`` or ``.tar.gz`` file that has nothing but libraries.
+    """
+
+    def __init__(self, paths: str) -> None:
+        # Absolute, since connections are opened later, and the program may change its directory.
+        found = [
+            file for path in paths.split(",") if path for file in self._files(Path(path).absolute())
+        ]
+        self._libraries = sorted(
+            found, key=lambda file: file.name
+        )  # a later one replaces functions
+
+    def _files(self, path: Path) -> list[Path]:
+        if path.name.endswith((".zip", ".tar.gz")):
+            folder = tempfile.mkdtemp(prefix="rqlite-extensions-")
+            weakref.finalize(self, remove_folder, folder, os.getpid())
+            try:
+                _unpack(path, Path(folder))
+            except Exception as error:  # each format and compression has its own
+                raise ExtensionError(f"cannot unpack the extensions in {path}: {error}") from error
+            path = Path(folder)
+        if not path.is_dir():
+            return [path]
+        return [file for file in path.iterdir() if file.is_file() and file.name[0] != "."]
+
+    def load(self, connection: apsw.Connection) -> None:
+        """Load them into a connection. Raises ExtensionError."""
+        for library in self._libraries:
+            # Unlike `enable_load_extension`, this never allows the SQL function load_extension().
+            connection.config(apsw.SQLITE_DBCONFIG_ENABLE_LOAD_EXTENSION, 1)
+            try:
+                connection.load_extension(str(library))
+            except apsw.Error as error:
+                raise ExtensionError(f"cannot load the extension {library}: {error}") from error
+            finally:
+                connection.config(apsw.SQLITE_DBCONFIG_ENABLE_LOAD_EXTENSION, 0)
+
+
+def _unpack(archive: Path, folder: Path) -> None:
+    """Write the files of an archive into a folder. As for rqlited, it may have no directories."""
+    import tarfile
+    import zipfile
+
+    if archive.suffix == ".zip":
+        with zipfile.ZipFile(archive) as zipped:
+            files = {name: zipped.read(name) for name in zipped.namelist()}
+    else:
+        with tarfile.open(archive) as tar:
+            opened = {member.name: tar.extractfile(member) for member in tar}
+            files = {name: file.read() for name, file in opened.items() if file}
+    for name, data in files.items():
+        if (folder / name).parent != folder:
+            raise ValueError("it has directories")
+        (folder / name).write_bytes(data)
+
+
+def remove_folder(folder: str, owner: int) -> None:
+    """Remove a folder, but not in a process that was forked from its owner."""
+    if os.getpid() == owner:
+        shutil.rmtree(folder, ignore_errors=True)

@@ -1,0 +1,156 @@
+"""sqlite-vec on the embedded server and on three nodes: the guide, SQLite's answers, and backups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import apsw
+import pytest
+from sqlalchemy import create_engine
+
+import pyrqlite
+from pyrqlite._verify import verify
+from rqlite_embedded import EmbeddedServer, Options
+from tests.docs.examples import blocks, run
+from tests.rqlited import NodeOptions, running_cluster
+
+sqlite_vec = pytest.importorskip("sqlite_vec")
+LIBRARY = str(next(Path(sqlite_vec.__file__).parent.glob("vec0.*")))
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "vector-search.md"
+
+CREATE = "CREATE VIRTUAL TABLE v USING vec0(e float[2], shelf INTEGER PARTITION KEY, year INTEGER, +note TEXT)"
+INSERT = "INSERT INTO v(rowid, e, shelf, year, note) VALUES"
+ALL = "SELECT rowid, e, shelf, year, note FROM v ORDER BY rowid"
+SEARCH = "SELECT rowid, distance FROM v WHERE e MATCH '[1, 0.1]'"
+STATEMENTS = [
+    f"{INSERT} (1, '[1, 0]', 1, 2020, 'a'), (2, '[0, 1]', 1, 2021, 'b'), (3, '[2, 2]', 2, 2022, NULL)",
+    f"{INSERT} (NULL, '[3, 1]', 1, 2023, 'automatic key')",
+    "SELECT last_insert_rowid()",
+    f"{INSERT} (1, '[1, 1]', 1, 2020, 'the key is taken')",
+    f"{INSERT} (8, '[1, 1, 1]', 1, 2020, 'too long')",
+    f"{SEARCH} AND k = 2",
+    f"{SEARCH} ORDER BY distance LIMIT 3",
+    f"{SEARCH} AND k = 1 AND year > 2020 AND shelf = 1",
+    f"{SEARCH} AND k = 1 AND rowid IN (2, 3)",
+    SEARCH,
+    "UPDATE v SET e = '[5, 5]', note = 'moved' WHERE rowid = 1",
+    "DELETE FROM v WHERE rowid = 2",
+    f"{SEARCH} AND k = 2",
+    "SELECT count(*) FROM v",
+    ALL,
+]
+
+
+@pytest.fixture(
+    scope="module",
+    params=[
+        "embedded",
+        *(
+            pytest.param(kind, marks=[pytest.mark.cluster, pytest.mark.slow])
+            for kind in ("nodes", "fk")
+        ),
+    ],
+)
+def running(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[str]:
+    if request.param == "embedded":
+        with EmbeddedServer(None, Options(extensions_path=LIBRARY)) as server:
+            yield server.url
+        return
+    flags = ("-extensions-path", LIBRARY, *(["-fk"] if request.param == "fk" else []))
+    binary, folder = request.getfixturevalue("rqlited_binary"), tmp_path_factory.mktemp("vectors")
+    with running_cluster(binary, folder, 3, NodeOptions(raft_timeout="1s", extra=flags)) as cluster:
+        yield cluster.urls[0]
+
+
+@pytest.fixture
+def url(running: str) -> Iterator[str]:
+    """A server with the extension. After the test, all its nodes have to be equal."""
+    with closing(pyrqlite.connect(running, autocommit=True)) as connection:
+        connection.executescript(
+            "DROP TABLE IF EXISTS v; DROP TABLE IF EXISTS note; DROP TABLE IF EXISTS note_vector"
+        )
+    yield running
+    report = verify(running, watch=0)
+    assert report.equal, report
+    assert report.complete, report
+
+
+def outcome(connection: Any, statement: str) -> object:
+    try:
+        cursor = connection.execute(statement)
+        return cursor.fetchall() if statement.startswith("SELECT") else None
+    except (apsw.Error, pyrqlite.DatabaseError) as error:
+        return str(error)
+
+
+def test_the_guide_in_this_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    run(GUIDE)
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+def test_the_guide(scheme: str, url: str) -> None:
+    names = {
+        "connection": pyrqlite.connect(url),
+        "engine": create_engine(url.replace("http", scheme)),
+    }
+    for block in blocks(GUIDE)[1:]:
+        exec(block, names)
+
+
+@pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE", "IMMEDIATE"])
+def test_answers_are_those_of_sqlite(level: str, url: str) -> None:
+    with (
+        closing(apsw.Connection(":memory:")) as plain,
+        closing(pyrqlite.connect(url, isolation_level=level)) as connection,
+    ):
+        plain.enable_load_extension(True)
+        plain.load_extension(LIBRARY)
+        for statement in (CREATE, *STATEMENTS):
+            assert outcome(connection, statement) == outcome(plain, statement), statement
+        connection.commit()
+        assert outcome(connection, ALL) == outcome(plain, ALL)
+
+
+@pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE"])
+def test_a_refused_insert_leaves_no_row(level: str, url: str) -> None:
+    """In a transaction on a file, sqlite-vec keeps half of it."""
+    with closing(pyrqlite.connect(url, isolation_level=level)) as connection:
+        connection.executescript(CREATE)
+        connection.execute(f"{INSERT} (1, '[1, 0]', 1, 2020, 'a')")
+        with pytest.raises(pyrqlite.DatabaseError, match="metadata"):
+            connection.execute(f"{INSERT} (2, '[0, 1]', 1, 'no year', 'b')")
+        connection.commit()
+        assert connection.execute("SELECT rowid FROM v").fetchall() == [(1,)]
+
+
+def test_a_search_is_validated(url: str) -> None:
+    with (
+        closing(pyrqlite.connect(url)) as one,
+        closing(pyrqlite.connect(url, autocommit=True)) as other,
+    ):
+        other.executescript(f"{CREATE}; {STATEMENTS[0]}")
+        [(key, _)] = one.execute(f"{SEARCH} AND k = 1").fetchall()
+        one.execute("DELETE FROM v WHERE rowid = ?", [key])
+        other.execute(f"{INSERT} (9, '[1, 0.1]', 1, 2020, 'nearer')")
+        with pytest.raises(pyrqlite.SerializationError):
+            one.commit()
+
+
+@pytest.mark.parametrize("vacuum", [False, True])
+def test_backups(vacuum: bool, url: str, tmp_path: Path) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(f"{CREATE}; {STATEMENTS[0]}")
+        expected = connection.execute(f"{SEARCH} AND k = 3").fetchall()
+        connection.admin.backup(tmp_path / "backup.db", vacuum=vacuum)
+        with pytest.raises(pyrqlite.NotSupportedError):
+            connection.admin.backup(tmp_path / "backup.sql", fmt="sql")
+        connection.execute("DELETE FROM v")
+        connection.admin.load(tmp_path / "backup.db")
+        connection.execute("VACUUM")
+        assert connection.execute(f"{SEARCH} AND k = 3").fetchall() == expected
