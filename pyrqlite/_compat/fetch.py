@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pyrqlite._compat.rewrite import NamedValues, add_value
+from pyrqlite._compat.rewrite import add_value
 from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
 from pyrqlite._plan.clauses import has_subquery
 from pyrqlite._plan.overrides import operations_in
@@ -18,9 +18,11 @@ from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer
 from pyrqlite._plan.workspace.plan import layouts_of
 from pyrqlite._plan.workspace.scans import Link, Scan, Scans, Scope, ScopeEntry
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import DATE_FUNCTIONS
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite.types import Value
 
 
 class Fetch(NamedTuple):
@@ -32,19 +34,19 @@ class Fetch(NamedTuple):
 
 def plan_fetch(
     query: Statement,
-    values: NamedValues,
+    values: list[Value],
     schema: Schema,
     *,
     local_names: frozenset[str] | None,
     long_reals: bool,
 ) -> Fetch | None:
-    """Return the fetch for a query with named values, and add its own to them; None if it needs no rows.
+    """Return the fetch for a query with numbered placeholders, and add its own to them; None if it needs no rows.
 
     The server evaluates no condition with one of the `local_names`; with None, none at all. Raises NeedsServer.
     """
 
     class QueryScans(_QueryScans):
-        names = local_names or frozenset()
+        names, given = local_names or frozenset(), values
 
     try:
         scans = QueryScans(query.tree, query.text, schema, layouts_of(schema).__getitem__).all
@@ -52,17 +54,18 @@ def plan_fetch(
         raise NeedsServer("its queries are nested too deeply") from None
     if local_names is None:
         scans = [Scan(scan.layout) for scan in scans]
-    given = [values[name or ""] for name in query.placeholders.names]
 
     def cover(scan: Scan) -> Cover:
-        conditions = [scan.condition] if scan.condition else []
+        if scan.condition:  # it has the terms too
+            return Cover(scan.layout.name, condition=scan.condition)
+        conditions = []
         for name, term in scan.terms.items():
             if isinstance(term, Link):
                 among = f"SELECT {quote_name(term.column)} FROM {cover(term.scan).source}"
             else:
-                among = ",".join(add_value(values, each.value(given)) for each in term)
+                among = ",".join(add_value(values, each.value(values)) for each in term)
             conditions.append(f"{quote_name(name)} IN ({among})")
-        head = "" if scan.condition or not conditions else "WHERE "
+        head = "WHERE " if conditions else ""
         return Cover(scan.layout.name, condition=head + " AND ".join(conditions))
 
     covers = {cover(scan): scan.layout for scan in scans}
@@ -84,6 +87,7 @@ class _QueryScans(Scans):
     """The scans of a query that only the client can run, so that it need not run alike on the server."""
 
     names: frozenset[str]
+    given: Sequence[Value]
 
     def _check(self, node: tree.Node) -> None:
         if isinstance(node, tree.Unknown):
@@ -109,8 +113,15 @@ class _QueryScans(Scans):
             check_alike(condition)
         except NeedsServer:
             return False
+        constants = [each.value for each in condition.walk(tree.Literal)]
+        constants += (self.given[each.number - 1] for each in condition.walk(tree.Parameter))
+        operations = operations_in(condition)
+        uses_time_zone = not operations.isdisjoint(DATE_FUNCTIONS) and any(
+            isinstance(each, str) and each.lower() in ("localtime", "utc") for each in constants
+        )
         return (
-            self.names.isdisjoint(operations_in(condition))
+            self.names.isdisjoint(operations)
+            and not uses_time_zone  # the server may have another one
             and not has_subquery(condition)
             and all(scope.resolve(each) is not None for each in condition.walk(tree.Reference))
         )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.identifiers import fold
-from pyrqlite.errors import ProgrammingError
+from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
@@ -35,7 +35,6 @@ class Functions:
         # By folded names, and the number of arguments: -1 for any, None for a collation.
         self._all = all or {}
         self.names = frozenset(name for name, _ in self._all)
-        self.collations = frozenset(name for name, count in self._all if count is None)
 
     def replace(self, name: str, count: int | None, function: Function) -> Functions:
         """Return these functions with another one. If its callback is None, it is removed."""
@@ -45,6 +44,8 @@ class Functions:
         if count is not None and not -1 <= count <= _MOST_ARGUMENTS:
             error = statement_error if function.kind != "window" else ProgrammingError
             raise error(f"a function has -1 to {_MOST_ARGUMENTS} arguments, not {count}")
+        if count is None and fold(name) == "binary":
+            raise NotSupportedError("BINARY is in nearly all statements: choose another name")
         found = {**self._all, (fold(name), count): function}
         return Functions({key: each for key, each in found.items() if each.callback is not None})
 

@@ -10,9 +10,6 @@ from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 from pyrqlite.types import Value
 
-# The values of a statement after `with_named_values`.
-NamedValues = dict[str, Value]
-
 
 def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
     """Return the statement with these edits. SQLite names a result by its text, so a changed one gets an alias."""
@@ -25,22 +22,19 @@ def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
     return statement.variant(splice(statement.text, [*edits, *aliases])) if edits else statement
 
 
-def with_named_values(
-    statement: Statement, values: Sequence[Value]
-) -> tuple[Statement, NamedValues]:
-    """Give each placeholder a name. Then any part of the text can be used in another statement."""
-    edits = [Edit(each.start, each.stop, f":p{each.number}") for each in statement.placeholders.all]
-    named = {f"p{number}": value for number, value in enumerate(values, 1)}
-    return rewrite(statement, edits), named
+def with_numbers(statement: Statement) -> Statement:
+    """Give each placeholder its number. Then any part of the text can be used in another statement."""
+    edits = [Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all]
+    return rewrite(statement, edits)
 
 
-def add_value(values: NamedValues, value: Value) -> str:
+def add_value(values: list[Value], value: Value) -> str:
     """Add a value, and return its placeholder."""
-    name = f"p{len(values) + 1}"
-    values[name] = value
-    return f":{name}"
+    values.append(value)
+    return f"?{len(values)}"
 
 
-def arranged(statement: Statement, values: NamedValues) -> list[Value]:
-    """Return the values that a statement uses, in its order."""
-    return [values[name or ""] for name in statement.placeholders.names]
+def arranged(statement: Statement, values: Sequence[Value]) -> list[Value]:
+    """Return the values for a statement with numbers. Those that it does not use need not travel."""
+    used = {each.number for each in statement.placeholders.all}
+    return [values[n - 1] if n in used else None for n in range(1, max(used, default=0) + 1)]

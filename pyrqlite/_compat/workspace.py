@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from pyrqlite._compat.fetch import plan_fetch
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.interrupts import Progress
-from pyrqlite._compat.rewrite import NamedValues, add_value, arranged, rewrite, with_named_values
+from pyrqlite._compat.rewrite import add_value, arranged, rewrite, with_numbers
 from pyrqlite._engine.execute import execute_with_state
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session
@@ -30,13 +30,14 @@ from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import NotSupportedError, OperationalError
+from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
     from pyrqlite._compat.local_copy import Authorizer, LocalCopy
 
 _USE_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DEFINITION)
+_IN_CLIENT = ("json_each", "json_tree")  # the virtual tables that need no server
 
 
 class FunctionError(OperationalError, NotSupportedError):
@@ -102,14 +103,26 @@ def _first_of(names: frozenset[str], statement: Statement, schema: Schema) -> st
     """Return one of these operations that a statement uses, also by its views, columns and triggers."""
     if statement.kind is StatementKind.WRITE:
         return used_override(plan(statement, schema), names)
+    used = _in_columns(statement, schema).union(*map(operations_in, _with_views(statement, schema)))
+    return min(names & used, default=None)
 
+
+def _with_views(query: Statement, schema: Schema) -> list[tree.Node]:
     def views_in(node: tree.Node) -> list[tree.Node]:
         return [view.definition for view in map(schema.view, names_in(node)) if view]
 
-    nodes = reachable([statement.tree], views_in)
-    tables = filter(None, (schema.table(name) for node in nodes for name in names_in(node)))
-    nodes += (each for table in tables for each in table.definition.walk(tree.Collation))
-    return min(names & set[str]().union(*map(operations_in, nodes)), default=None)
+    return reachable([query.tree], views_in)
+
+
+def _in_columns(query: Statement, schema: Schema) -> set[str]:
+    """Return the collations of a query's tables, and the operations in their generated columns."""
+    names = {name for node in _with_views(query, schema) for name in names_in(node)}
+    nodes = (
+        node
+        for table in filter(None, map(schema.table, names))
+        for node in (*table.definition.walk(tree.Collation), *table.definition.walk(tree.Generated))
+    )
+    return set[str]().union(*map(operations_in, nodes))
 
 
 class LocalRun:
@@ -137,8 +150,8 @@ class LocalRun:
         try:
             if statement.kind is StatementKind.READ:
                 bind_stored(rows[0])  # for its errors
-                named, values = with_named_values(statement, rows[0])
-                return (yield from self._query(named, values, statement.locks, authorizer))
+                query = with_numbers(statement)
+                return (yield from self._query(query, [*rows[0]], statement.locks, authorizer))
             return (yield from self._write(statement, rows))
         except NeedsServer as reason:
             schema = yield from schema_of(self._session)
@@ -154,7 +167,7 @@ class LocalRun:
     def _query(
         self,
         query: Statement,
-        values: NamedValues,
+        values: list[Value],
         locks: bool = False,
         authorizer: Authorizer | None = None,
     ) -> Flow[Outcome]:
@@ -168,13 +181,14 @@ class LocalRun:
         capabilities = session.database.capabilities
         if name := _first_of(capabilities.overridden - self._functions.names, query, schema):
             raise NeedsServer(f"an extension of the server has replaced {name}")
-        # An authorizer may hide any column, and a built-in collation is in any comparison.
-        is_narrow = authorizer is None and self._functions.collations.isdisjoint(_COLLATIONS)
+        names = self._functions.names
+        # The server must not compare a column that an authorizer hides, or that only the client can compute.
+        is_narrow = authorizer is None and names.isdisjoint(_in_columns(query, schema))
         fetch = plan_fetch(
             query,
             values,
             schema,
-            local_names=self._functions.names if is_narrow else None,
+            local_names=names if is_narrow else None,
             long_reals=not capabilities.has_exact_json_reals,
         )
         found = []
@@ -187,51 +201,62 @@ class LocalRun:
                         f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
                     )
                 found.append((layout, unpack_rows([text])))
-        if name := _first_of(STATE_FUNCTIONS - self._functions.names, query, schema):
+        if name := _first_of(STATE_FUNCTIONS - names, query, schema):
             raise NeedsServer(f"it calls {name}()")
         with self._copies.take(session, schema, self._functions) as copy:
             return copy.query(
                 query, arranged(query, values), found, self._progress.must_stop, authorizer
             )
 
-    def _send(self, query: Statement, values: NamedValues, locks: bool) -> Flow[Outcome]:
+    def _send(self, query: Statement, values: list[Value], locks: bool) -> Flow[Outcome]:
         if locks:
             query = parse_once(f"{query.text} FOR UPDATE")
         return execute_with_state(self._session, query, [arranged(query, values)], self._options)
 
-    def _with_constants(self, query: Statement, values: NamedValues, schema: Schema) -> Statement:
+    def _with_constants(self, query: Statement, values: list[Value], schema: Schema) -> Statement:
         """Compute the calls that have one result for all rows. Then the server can use its indexes."""
         edits: list[Edit] = []
-        for call in sorted({*self._constant_calls(query.tree)}, key=lambda call: call.start):
+        calls = self._constant_calls(query.tree)
+        for call in sorted(calls, key=lambda call: call.start):
             if edits and call.start < edits[-1].stop:
                 continue  # it is inside the last one
             single = parse_once(f"SELECT {query.text_of(call)}")
             with self._copies.take(self._session, schema, self._functions) as copy:
-                [[value]] = copy.query(
-                    single, arranged(single, values), (), self._progress.must_stop, None
-                ).rows
+                try:
+                    [[value]] = copy.query(
+                        single, arranged(single, values), (), self._progress.must_stop, None
+                    ).rows
+                except DatabaseError:
+                    if calls[call]:
+                        raise
+                    continue  # SQLite may never reach it: ? IS NULL OR name = f(?)
             edits.append(Edit(call.start, call.stop, add_value(values, value)))
         return rewrite(query, edits)
 
-    def _constant_calls(self, root: tree.Node) -> Iterator[tree.Call]:
-        for node in root.walk(tree.Node):
-            match node:
-                # A virtual table gets these values once, whatever the function.
-                case (
-                    tree.Like(operator="MATCH", pattern=part)
-                    | tree.Table(arguments=tree.Parentheses() as part)
-                ):
-                    yield from (each for each in part.walk(tree.Call) if self._is_constant(each))
-                case tree.Select(where=tree.Expression() as part):
-                    calls = part.walk(tree.Call)
-                    yield from (each for each in calls if self._is_constant(each, is_repeated=True))
+    def _constant_calls(self, root: tree.Node) -> dict[tree.Call, bool]:
+        """Return the calls to compute first, and for each whether a virtual table of the server needs that."""
+        parts: list[tuple[tree.Node | None, bool]] = [
+            *((each.where, False) for each in root.walk(tree.Select)),
+            *(
+                (each.arguments, each.name.folded not in _IN_CLIENT)
+                for each in root.walk(tree.Table)
+            ),
+            *((each.pattern, True) for each in root.walk(tree.Like) if each.operator == "MATCH"),
+        ]
+        return {
+            call: is_needed
+            for part, is_needed in parts
+            for call in (part.walk(tree.Call) if part else ())
+            if self._is_constant(call, is_needed)
+        }
 
-    def _is_constant(self, call: tree.Call, *, is_repeated: bool = False) -> bool:
-        if call.has(tree.Reference) or call.has(tree.Query):
+    def _is_constant(self, call: tree.Call, is_needed: bool) -> bool:
+        # SQLite passes the collation of an argument on to the result.
+        if call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate):
             return False
         found = [self._functions.find(c.function, len(c.arguments)) for c in call.walk(tree.Call)]
         return all(
-            each and each.kind == "scalar" and (each.is_deterministic or not is_repeated)
+            each and each.kind == "scalar" and (each.is_deterministic or is_needed)
             for each in found
         )
 
@@ -246,15 +271,11 @@ class LocalRun:
             outcome = copy.compile(write)
         Transaction.for_statement(session)
         for row in rows:
-            named, values = with_named_values(write, row)
-            if (yield from self._query(_first_row(named), values)).rows:
+            if (yield from self._query(_first_row(with_numbers(write)), [*row])).rows:
                 raise NeedsServer("it changes rows")
         outcome.rowcount = outcome.changes = outcome.total_changes = 0
         session.state.note(outcome)
         return outcome
-
-
-_COLLATIONS = ("binary", "nocase", "rtrim")
 
 
 def _first_row(write: Statement) -> Statement:

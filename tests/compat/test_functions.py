@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import re
+import time
 from contextlib import closing
 from typing import Any
 
@@ -39,6 +41,7 @@ def define(connection: Any) -> None:
     connection.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
     connection.create_function("upper", 1, lambda text: f"<{text}>")
     connection.create_function("fails", 1, lambda value: 1 / 0)
+    connection.create_function("counter", 0, itertools.count().__next__)
     connection.create_function("unfit", 0, object)
     connection.create_aggregate("added", 1, Sum)
     connection.create_window_function("running", 1, Sum)
@@ -82,6 +85,10 @@ def _functions(compare: Compare) -> None:
         ("SELECT id FROM customer WHERE upper(name) = '<bob>'", ()),
         ("SELECT name FROM search WHERE search MATCH shout(?) ORDER BY rank", ("ann",)),
         ("SELECT name, ? FROM search(shout(?))", (b"\0", "bob")),
+        ("SELECT name FROM search WHERE search MATCH fails(?)", ("ann",)),
+        ("SELECT id FROM customer WHERE id < pure('5' COLLATE backwards) ORDER BY id", ()),
+        ("SELECT id FROM customer WHERE ?1 IS NULL OR id = pure(?1) ORDER BY id", (None,)),
+        ("SELECT value FROM log, json_each(counter())", ()),
         ("SELECT fails(id) FROM customer", ()),
         ("SELECT unfit()", ()),
         ("SELECT added(id) FROM customer", ()),
@@ -105,6 +112,31 @@ def test_a_replaced_collation_counts_in_columns(compare: Compare) -> None:
         lambda each: each.execute("SELECT id FROM customer WHERE name = 'xxx' ORDER BY id")
     )
     assert found[1] == [("02bc",), ("9d",)]
+
+
+def test_the_default_collation_cannot_be_replaced(connection: sqlite3.Connection) -> None:
+    with pytest.raises(sqlite3.NotSupportedError, match="BINARY"):
+        connection.create_collation("binary", lambda a, b: 0)
+
+
+def test_a_replaced_function_counts_in_generated_columns(compare: Compare) -> None:
+    table = "CREATE TABLE t (a, b AS (lower(a))); INSERT INTO t VALUES ('Ab')"
+    compare(lambda each: each.executescript(table))
+    compare(lambda each: each.create_function("lower", 1, str.swapcase, deterministic=True))
+    assert compare(lambda each: each.execute("SELECT b FROM t WHERE b = 'aB'"))[1] == [("aB",)]
+
+
+def test_a_server_in_another_time_zone_drops_no_rows(
+    compare: Compare, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    query = "SELECT shout(day) FROM sale WHERE time(day, ?) = '09:17:00'"
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", "ODD-09:17")
+            time.tzset()
+            assert len(compare(lambda each: each.execute(query, ("localtime",)))[1]) == 3
+    finally:
+        time.tzset()
 
 
 def test_a_query_sees_own_writes_and_definitions(compare: Compare) -> None:
