@@ -1,4 +1,4 @@
-"""Enforce what SQLite checks when it compiles a statement: an authorizer, and the ban on texts in double quotes.
+"""Enforce what SQLite checks when it compiles a statement: an authorizer, `mode=ro`, no texts in double quotes.
 
 The client's SQLite compiles the statement for a copy of the schema. Only then does the server get it.
 """
@@ -26,7 +26,8 @@ _ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 class Checks:
     """What a connection demands of its statements."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_read_only: bool) -> None:
+        self.is_read_only = is_read_only
         self.authorizer: Authorizer | None = None
         # Whether "x" is a text if there is no such column: in definitions, and in other statements.
         self.has_quoted_texts = {True: True, False: True}
@@ -35,7 +36,11 @@ class Checks:
     @property
     def has_any(self) -> bool:
         """Whether statements are checked."""
-        return self.authorizer is not None or not all(self.has_quoted_texts.values())
+        return (
+            self.is_read_only
+            or self.authorizer is not None
+            or not all(self.has_quoted_texts.values())
+        )
 
     def ask(self, action: int, *names: Any) -> int:
         """Return the answer of the authorizer. As in `sqlite3`, an error is a denial."""
@@ -47,15 +52,17 @@ class Checks:
             return sqlite3.SQLITE_DENY
         return answer if isinstance(answer, int) and answer in _ANSWERS else sqlite3.SQLITE_DENY
 
-    def allow(self, action: int, first: str, second: str | None = None) -> None:
+    def allow(self, action: int, name: str | None) -> None:
         """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
-        if self.ask(action, first, second, None, None) != sqlite3.SQLITE_OK:
+        if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
             from pyrqlite._compat.local_copy import not_authorized
 
             raise not_authorized()
 
     def check(self, session: Session, statement: Statement, functions: Functions) -> Flow[bool]:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
+        if self.is_read_only:
+            session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
         if not self.has_quoted_texts[statement.kind is StatementKind.DEFINITION]:
             yield from self._check_quotes(session, statement, functions)
         if self.authorizer is None or statement.kind is StatementKind.EMPTY:
@@ -71,19 +78,16 @@ class Checks:
     def _authorize(
         self, session: Session, statement: Statement, functions: Functions
     ) -> Flow[bool]:
-        answers = set()
+        answers, pragmas = set(), set()
 
         def record(action: int, *names: Any) -> int:
             answers.add(answer := self.ask(action, *names))
-            is_allowed_pragma = action == sqlite3.SQLITE_PRAGMA and answer == sqlite3.SQLITE_OK
-            return (
-                sqlite3.SQLITE_IGNORE if is_allowed_pragma else answer
-            )  # to compile it is to run it
+            if action == sqlite3.SQLITE_READ and names[0].lower().startswith("pragma_"):
+                pragmas.add(names[0].lower())
+            if action == sqlite3.SQLITE_PRAGMA and answer == sqlite3.SQLITE_OK:
+                return sqlite3.SQLITE_IGNORE  # to compile it is to run it
+            return answer
 
-        # SQLite asks for these only when they run.
-        for table in statement.tree.walk(tree.Table):
-            if table.name.folded.startswith("pragma_"):
-                self.allow(sqlite3.SQLITE_PRAGMA, table.name.folded.removeprefix("pragma_"))
         schema = yield from schema_of(session, is_confirmed=True)
         with self._copies.take(session, schema, functions) as copy:
             unread = [
@@ -97,6 +101,16 @@ class Checks:
             if statement.kind in (StatementKind.READ, StatementKind.WRITE):
                 copy.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server
             copy.compile(statement, record)
+        # SQLite asks for these only when they run.
+        for name in sorted(pragmas - schema.tables.keys()):
+            self.allow(sqlite3.SQLITE_PRAGMA, name.removeprefix("pragma_"))
+        match statement.tree:
+            case tree.Maintenance("VACUUM", into=None):
+                self.allow(sqlite3.SQLITE_ATTACH, "")
+            case tree.Maintenance("VACUUM", into=tree.Literal(str(file))):
+                self.allow(sqlite3.SQLITE_ATTACH, file)
+            case tree.Maintenance("VACUUM"):
+                self.allow(sqlite3.SQLITE_ATTACH, None)
         return sqlite3.SQLITE_IGNORE in answers
 
     def _check_quotes(

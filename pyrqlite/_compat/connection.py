@@ -21,6 +21,11 @@ from pyrqlite._compat.paths import DatabaseName, open_target
 from pyrqlite._compat.standard import StandardConnection, init_connection
 from pyrqlite._compat.workspace import Copies
 from pyrqlite._plan.determinism.freeze import unknown_state
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.parameters import Parameters
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.statement import parse
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
 
 if TYPE_CHECKING:
@@ -97,7 +102,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         self._path = target.path
         self._trace: Callable[[str], object] | None = None
         self._functions, self._copies = Functions(), Copies()
-        self._checks, self._interrupts = Checks(), Interrupts()
+        self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
         self._config = {**_HARMLESS}
         if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
@@ -124,6 +129,23 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     def _allow_end(self, verb: str) -> None:
         if self.in_transaction:
             self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
+
+    def watch(
+        self, operation: str, parameters: Parameters | None = None
+    ) -> Generator[list[Any], None, None]:
+        """Yield the rows of a query whenever they have changed, as `pyrqlite.Connection.watch` does.
+
+        Raises its errors, and those of an authorizer that denies or hides something.
+        """
+        self._check_for_server(operation)
+        return super().watch(operation, parameters)
+
+    def _check_for_server(self, query: str) -> None:
+        """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
+        if self.run(self._checks.check(self.session, parse(query), self._functions)):
+            raise pyrqlite.NotSupportedError(
+                "the authorizer has answered SQLITE_IGNORE, which only execute() can follow"
+            )
 
     @property
     def total_changes(self) -> int:
@@ -182,12 +204,22 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     def iterdump(self, *, filter: str | None = None) -> Generator[str, None, None]:
         """Yield the statements that make the same database. `filter` is a LIKE pattern for names.
 
-        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
+        Raises ProgrammingError if a transaction is open, DatabaseError if the authorizer does not let it read all
+        of these tables, and the errors of `Admin.backup`.
         """
         from pyrqlite.admin._dump import dump
 
+        if self._checks.authorizer is not None:
+            for name in ("sqlite_master", *self._tables(filter or "%")):
+                self._check_for_server(f"SELECT * FROM {quote_name(name)}")
         with self._backup_file() as file:
             yield from dump(file, like=filter or "%")
+
+    def _tables(self, pattern: str) -> list[str]:
+        query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name LIKE ? AND name NOT GLOB ?"
+        cursor = pyrqlite.Cursor(self)
+        cursor.row_factory = None
+        return [name for [name] in cursor.execute(query, (pattern, f"{INTERNAL_PREFIX}*"))]
 
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the database as the bytes of a SQLite file.
@@ -195,6 +227,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
         """
         _check_main(name)
+        self._checks.allow(sqlite3.SQLITE_PRAGMA, "page_count")  # as SQLite asks
         with self._copy() as file:
             return file.read_bytes()
 
@@ -204,7 +237,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         Raises ProgrammingError if a transaction is open, and the errors of `Admin.load`.
         """
         _check_main(name)
-        self.admin.load(io.BytesIO(data))
+        _load(self, io.BytesIO(data))
 
     def getlimit(self, category: int, /) -> int:
         """Return a limit of SQLite, such as `SQLITE_LIMIT_VARIABLE_NUMBER`; ProgrammingError if there is none."""
@@ -316,6 +349,12 @@ def _check_main(name: str) -> None:
         raise pyrqlite.OperationalError(f"unknown database {name}")
 
 
+def _load(target: pyrqlite.Connection, file: Path | io.BytesIO) -> None:
+    if isinstance(target, Connection) and target._checks.is_read_only:
+        raise statement_error("attempt to write a readonly database")
+    target.admin.load(file)
+
+
 def copy_pages(source: StandardConnection, target: Any, options: Mapping[str, Any]) -> None:
     """Copy the database of a standard connection to that of any connection."""
     if not isinstance(target, pyrqlite.Connection):
@@ -325,4 +364,4 @@ def copy_pages(source: StandardConnection, target: Any, options: Mapping[str, An
         file = Path(folder, "image.db")
         with closing(StandardConnection(file)) as image:
             StandardConnection.backup(source, image, **options)
-        target.admin.load(file)
+        _load(target, file)

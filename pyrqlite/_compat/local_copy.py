@@ -30,6 +30,8 @@ class LocalCopy:
         self.schema, self.functions = schema, functions
         self.copy = copy_schema(schema, encoding)
         self.sqlite = self.copy.connection
+        if schema.table("sqlite_stat1"):
+            self.sqlite.execute("ANALYZE sqlite_schema")  # it makes that table
         functions.define_in(self.sqlite)
 
     def compile(self, statement: Statement, authorizer: Authorizer | None = None) -> Outcome:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3 as standard
 import sys
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -107,8 +108,54 @@ def test_a_commit_can_be_denied(compare: Compare) -> None:
 
 def test_a_pragma_as_a_table_is_a_pragma(connection: sqlite3.Connection) -> None:
     connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_PRAGMA))
+    connection.execute("CREATE VIEW v AS SELECT count(*) FROM pragma_table_info('log')")
+    for query in ("SELECT * FROM pragma_table_info('log')", "SELECT * FROM v"):
+        with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+            connection.execute(query)
     with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
-        connection.execute("SELECT * FROM pragma_table_info('log')")
+        connection.serialize()
+
+
+@pytest.mark.parametrize(
+    "sql", ["VACUUM", "VACUUM INTO ':memory:'", "VACUUM INTO ':' || 'memory:'"]
+)
+def test_vacuum_attaches_a_file(connection: sqlite3.Connection, sql: str) -> None:
+    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_ATTACH))
+    with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+        connection.execute(sql)
+
+
+@pytest.mark.parametrize("answer", [standard.SQLITE_DENY, standard.SQLITE_IGNORE])
+def test_no_dump_or_watch_shows_a_secret(connection: sqlite3.Connection, answer: int) -> None:
+    connection.set_authorizer(answering(answer, standard.SQLITE_READ, "customer", "secret"))
+    with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
+        next(connection.iterdump())
+    with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
+        next(connection.watch("SELECT secret FROM customer"))
+    assert any("log" in line for line in connection.iterdump(filter="log"))
+
+
+def test_what_is_allowed_can_be_read(compare: Compare) -> None:
+    compare(lambda each: each.execute("ANALYZE"))
+    compare(lambda each: each.set_authorizer(lambda *_: standard.SQLITE_OK))
+    compare(lambda each: each.execute("SELECT stat FROM sqlite_stat1 WHERE tbl = 'log'"))
+    assert compare(lambda each: any("'s1'" in line for line in each.iterdump())) is True
+
+
+def test_a_read_only_connection_stays_so(server: RunningServer, tmp_path: Path) -> None:
+    with (
+        sqlite3.redirect(tmp_path / "app.db", server.url),
+        closing(standard.connect(f"file:{tmp_path}/app.db?mode=ro", uri=True)) as reader,
+        closing(standard.connect(":memory:")) as other,
+    ):
+        other.execute("CREATE TABLE t (a)")
+        reader.execute("PRAGMA query_only = OFF")
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            reader.execute("CREATE TABLE t (a)")
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            reader.executescript("PRAGMA query_only = OFF; CREATE TABLE t (a)")
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            other.backup(reader)
 
 
 def test_setconfig(connection: Any) -> None:
