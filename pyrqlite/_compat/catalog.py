@@ -10,19 +10,20 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.splice import Edit
-from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._sql.statement import Statement, parse
 
 # The tables that list objects, and their columns with names.
 _LISTS = {
     "sqlite_master": ("name", "tbl_name"),
     "sqlite_schema": ("name", "tbl_name"),
+    "sqlite_stat1": ("tbl",),
     "pragma_table_list": ("name",),
 }
 
 
 def as_in_file(statement: Statement, path: str | None) -> str | None:
     """Return SQL that tells what a statement would tell of a file; None if it does. `path` is a redirected file."""
-    if statement.kind not in (StatementKind.READ, StatementKind.PRAGMA):
+    if isinstance(statement.tree, tree.CreateView | tree.CreateTrigger):  # their text is stored
         return None
     return _cached(statement, path) if statement.recurs else _rewrite(statement, path)
 

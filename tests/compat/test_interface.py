@@ -115,5 +115,20 @@ def test_the_objects_of_the_driver_are_not_listed(
     compare(lambda each: each.execute(sql))
 
 
+@pytest.mark.parametrize(
+    ("sql", "table"),
+    [
+        ("CREATE TABLE t AS SELECT name FROM sqlite_master", "t"),
+        ("INSERT INTO empty SELECT tbl FROM sqlite_stat1 ORDER BY 1", "empty"),
+    ],
+)
+def test_no_write_copies_their_names(connection: sqlite3.Connection, sql: str, table: str) -> None:
+    connection.execute("ANALYZE")
+    connection.execute(sql)
+    names = {name for [name] in connection.execute(f"SELECT * FROM {table}")}
+    assert "log" in names
+    assert "_pyrqlite" not in repr(names)
+
+
 def test_the_pragma_lists_no_table_of_the_driver(compare: Compare) -> None:
     compare(lambda each: sorted(each.execute("PRAGMA main.table_list")))
