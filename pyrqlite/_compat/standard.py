@@ -40,7 +40,8 @@ class _Describer:
 
     def _open(self) -> None:
         self._connection = _Scratch(":memory:", isolation_level=None, check_same_thread=False)
-        self._connection.execute("PRAGMA query_only = ON")
+        self._answer = sqlite3.SQLITE_DENY
+        self._connection.set_authorizer(lambda *_: self._answer)
 
     def init_cursor(self, cursor: StandardCursor) -> None:
         """Set the fields of a cursor's C part."""
@@ -52,7 +53,11 @@ class _Describer:
         """Give a cursor's C part these columns. `sqlite3.Row` reads its keys there."""
         columns = ",".join(f"NULL AS {quote_name(name)}" for name in names)
         with self._lock:
-            StandardCursor.execute(cursor, f"SELECT {columns} WHERE 0")
+            self._answer = sqlite3.SQLITE_OK
+            try:
+                StandardCursor.execute(cursor, f"SELECT {columns} WHERE 0")
+            finally:
+                self._answer = sqlite3.SQLITE_DENY
 
 
 _describer = _Describer()

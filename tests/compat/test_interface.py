@@ -39,8 +39,9 @@ def test_a_row_factory_may_make_a_row(compare: Compare) -> None:
 def test_the_c_code_runs_no_statement(connection: sqlite3.Connection) -> None:
     with pytest.raises(standard.ProgrammingError):
         standard.Connection.commit(connection)
-    with pytest.raises(standard.OperationalError):
-        standard.Cursor.execute(connection.cursor(), "CREATE TABLE lost (a)")
+    for sql in ("CREATE TABLE lost (a)", "SELECT name FROM sqlite_master", "BEGIN"):
+        with pytest.raises(standard.DatabaseError, match="not authorized"):
+            standard.Cursor.execute(connection.cursor(), sql)
 
 
 def test_subclasses_of_the_standard_classes(server: RunningServer) -> None:
