@@ -75,10 +75,11 @@ def redirect(path: DatabaseName, url: str, *, password: str | None = None) -> Re
     """Let the standard `sqlite3` open the cluster at `url` in place of a file, also in child processes.
 
     All other paths stay files. Call it before you import the libraries that open the file. It prints what it has
-    redirected to the standard error, and at the end a warning if no process has opened the path.
+    redirected to the standard error, and at the end a warning if no process has opened the path. If the
+    path goes to that URL already, as in a child process, it does nothing.
 
     Raises OperationalError if the cluster does not answer, or if it has no tables and the file has some.
-    Raises InterfaceError if the URL is not valid, or if the path or the URL is redirected already.
+    Raises InterfaceError if the URL is not valid, or if the path or the URL is redirected otherwise.
     """
     guard_files()
     return Redirection(path, url, password)

@@ -58,7 +58,7 @@ def open_target(database: DatabaseName, uri: bool) -> Target:
     is_read_only = options.get("mode") == "ro" or options.get("immutable") == "1"
     if redirected is not None:
         url, password, marker = routes[redirected]
-        with suppress(FileNotFoundError):
+        with suppress(OSError):  # it is gone, or the program has become another user
             os.remove(marker)
         make_placeholder(redirected)
         return Target(url, is_read_only, redirected, password)

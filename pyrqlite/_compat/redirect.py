@@ -33,11 +33,14 @@ class Redirection:
     """A file that is redirected. It ends with its `with` block, by `close`, or with the process."""
 
     def __init__(self, path: DatabaseName, url: str, password: str | None = None) -> None:
-        self._path, self._pid = os.path.realpath(os.fsdecode(path)), os.getpid()
+        self._path = os.path.realpath(os.fsdecode(path))
+        self._owner: int | None = None  # the process that ends it and warns
         if not url.lower().startswith(("http://", "https://")):
             raise InterfaceError(
                 "a file is redirected to a cluster: begin its URL with http:// or https://"
             )
+        if self._path in routes and routes[self._path].url == url:
+            return  # a child may run the same code as its parent
         if self._path in routes or any(route.url == url for route in routes.values()):
             raise InterfaceError(
                 f"{self._path} or its cluster is redirected already: a cluster holds one database"
@@ -51,15 +54,22 @@ class Redirection:
         os.close(descriptor)
         routes[self._path] = Route(url, password, self._marker)
         _publish()
-        atexit.register(self.close)
+        self._owner = os.getpid()
+        # It must not end there: other exit handlers may run later, and would write to the file.
+        atexit.register(self._report_in_owner)
         _say(f"{self._path} is redirected to {cluster}")
 
     def close(self) -> None:
         """End the redirection; open connections stay on the cluster. Warn if nobody has opened the path."""
-        atexit.unregister(self.close)
-        if os.getpid() == self._pid and self._path in routes:
+        atexit.unregister(self._report_in_owner)
+        if os.getpid() == self._owner:
             del routes[self._path]
             _publish()
+            self.report()
+            self._owner = None
+
+    def _report_in_owner(self) -> None:
+        if os.getpid() == self._owner:
             self.report()
 
     def report(self) -> None:
@@ -67,6 +77,8 @@ class Redirection:
 
         :meta private:
         """
+        if self._owner is None:
+            return
         with suppress(FileNotFoundError):
             os.remove(self._marker)
             _say(

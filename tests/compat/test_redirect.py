@@ -11,6 +11,7 @@ import venv
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -150,6 +151,35 @@ def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: Runn
     assert done.returncode == 1
     assert "install it in the environment of the program" in done.stderr
     assert not Path("app.db").exists() or not Path("app.db").read_bytes()
+
+
+def test_a_program_that_redirects_itself(server: RunningServer) -> None:
+    program = f"""if True:
+        import atexit, sqlite3, subprocess, sys
+
+        def add():
+            sqlite3.connect("app.db").executescript("CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)")
+
+        atexit.register(add)
+        from pyrqlite.sqlite3 import redirect
+        redirect("app.db", "{server.url}")
+        if not sys.argv[1:]:
+            subprocess.run([sys.executable, __file__, "child"], check=True)
+    """
+    Path("program.py").write_text(program)
+    done = subprocess.run([sys.executable, "program.py"], capture_output=True, text=True)
+    assert (done.returncode, len(done.stderr.splitlines())) == (0, 1), done.stderr
+    assert on_cluster(server, "SELECT a FROM t") == [(1,), (1,)]
+    assert Path("app.db").read_bytes() == b""
+
+
+def test_a_program_that_becomes_another_user(
+    embedded_server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with redirect("app.db", embedded_server.url), monkeypatch.context() as patch:
+        patch.setattr(os, "remove", Mock(side_effect=PermissionError))
+        with closing(sqlite3.connect("app.db")) as connection:
+            assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
 def test_every_name_of_the_file(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
