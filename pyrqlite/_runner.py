@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import queue
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -74,6 +75,9 @@ def send_in_threads(step: SendAll, send: Sender) -> list[SendResult]:
     """Send all requests at once, each in a thread, and return the results that came in time."""
     arrived: queue.SimpleQueue[SendResult] = queue.SimpleQueue()
     for one in step.sends:
+        if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for a new thread forever
+            _send_timed(one, send, arrived)
+            continue
         thread = threading.Thread(
             target=_send_timed, args=(one, send, arrived), name="pyrqlite", daemon=True
         )

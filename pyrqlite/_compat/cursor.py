@@ -23,6 +23,7 @@ from pyrqlite._plan.overrides import operations_in
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
+from pyrqlite.errors import OperationalError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
         progress = Progress(self._connection._interrupts)
         try:
             yield from progress.watch(run(progress))
-        except pyrqlite.OperationalError:
+        except OperationalError:
             if progress.is_stopped and statement.kind is StatementKind.WRITE:
                 rollback(self._connection.session)
                 yield from release_locks(self._connection.session)

@@ -173,6 +173,20 @@ def test_a_program_that_redirects_itself(server: RunningServer) -> None:
     assert Path("app.db").read_bytes() == b""
 
 
+def test_a_first_statement_while_python_ends(embedded_server: RunningServer) -> None:
+    program = """if True:
+        import sqlite3
+
+        class Store:
+            def __del__(self):
+                self.connection.execute("SELECT 1")
+
+        store = Store()
+        store.connection = sqlite3.connect("app.db")
+    """
+    assert run(embedded_server.url, sys.executable, "-c", program).returncode == 0
+
+
 def test_a_program_that_becomes_another_user(
     embedded_server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
