@@ -123,5 +123,12 @@ class _QueryScans(Scans):
             self.names.isdisjoint(operations)
             and not uses_time_zone  # the server may have another one
             and not has_subquery(condition)
-            and all(scope.resolve(each) is not None for each in condition.walk(tree.Reference))
+            and all(_is_of_table(each, scope) for each in condition.walk(tree.Reference))
         )
+
+
+def _is_of_table(reference: tree.Reference, scope: Scope) -> bool:
+    """Return whether a name is a column or the rowid of the only table, and not the alias of a result."""
+    name, table = reference.name.folded, scope.sources[0].table
+    is_rowid = table is not None and table.is_rowid(name) and name not in scope.aliases
+    return is_rowid or scope.resolve(reference) is not None

@@ -182,6 +182,7 @@ def test_only_the_needed_rows_are_fetched(
     for narrow in (
         "SELECT shout(name) FROM customer JOIN sale ON customer = id WHERE id = '6f1e'",
         "SELECT id FROM customer WHERE id > '5' AND shout(name) <> ''",
+        "SELECT shout(name) FROM customer WHERE rowid IN (1, 3)",
         "SELECT id FROM customer WHERE id IN (pure('9D'), pure('6F1E'))",
     ):
         assert len(connection.execute(narrow).fetchall()) == 2
