@@ -180,6 +180,11 @@ def _begins_with_number(expression: tree.Expression) -> bool:
             "strftime" | "printf" | "format", arguments=[tree.Literal(str(text)), *_]
         ):
             return _NUMBER.match(text) is not None
+        case tree.Call("substr", arguments=[text, tree.Literal(1), tree.Literal(int())]):
+            return _begins_with_number(text)
+        case tree.Case(_, branches, otherwise):
+            results = filter(None, [*(each.result for each in branches), otherwise])
+            return all(map(_begins_with_number, results))
         case tree.Call(function) if function != "strftime":
             return function in _CLOCKS or function in ("abs", "round", "random")
     return False

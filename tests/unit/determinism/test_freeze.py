@@ -587,6 +587,10 @@ def test_what_cannot_be_made_constant_is_refused(
         ("INSERT INTO t(a) VALUES (date((SELECT 'now')))", []),
         ("INSERT INTO t(a) VALUES (date(char(110, 111, 119)))", []),
         ("INSERT INTO t(a) VALUES (date(substr(?, 2)))", ["snow"]),
+        ("INSERT INTO t(a) VALUES (date(substr('1now', 2, 3)))", []),
+        ("INSERT INTO t(a) VALUES (date(substr('now1', 1, 3)))", []),
+        ("UPDATE t SET a = date(CASE WHEN 0 THEN '2020-01-01' ELSE 'now' END)", []),
+        ("UPDATE t SET a = date(CASE WHEN 1 THEN 'now' ELSE 5 END)", []),
         ("UPDATE t SET a = date(coalesce(a, 'now'))", []),
         ("UPDATE t SET a = date(datetime('n' || 'ow'))", []),
         ("UPDATE t SET a = date(strftime('now', '2020-01-01'))", []),
@@ -604,6 +608,11 @@ def test_a_computed_time_never_reads_the_clock_of_a_node(sql: str, values: list[
     assert isinstance(wanted[0], Answer)
     result = frozen(sql, *values)
     assert _after(0, result.text, result.rows[0]) == wanted
+
+
+def test_the_start_of_a_date_and_a_choice_of_numbers_need_no_test() -> None:
+    sql = "UPDATE t SET a = date(substr('2020-01-01 x', 1, 10), CASE WHEN b THEN 1 END || ' days')"
+    assert frozen(sql).text == sql
 
 
 def test_a_write_that_does_not_parse_is_refused_if_it_may_read_a_clock() -> None:
