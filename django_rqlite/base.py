@@ -27,6 +27,7 @@ from django_rqlite.client import DatabaseClient
 from django_rqlite.creation import DatabaseCreation
 from django_rqlite.errors import ErrorWrapper
 from django_rqlite.features import DatabaseFeatures
+from django_rqlite.functions import NEEDED
 from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.operations import DatabaseOperations
 from django_rqlite.schema import DatabaseSchemaEditor
@@ -136,9 +137,14 @@ def _load_server(connection: pyrqlite.Connection) -> Server:
         "SELECT sqlite_version(), (SELECT json_group_array(DISTINCT lower(name)) FROM pragma_function_list)"
     ).fetchone()
     (foreign_keys,) = connection.execute("PRAGMA foreign_keys").fetchone()
-    return Server(
-        tuple(map(int, version.split("."))), frozenset(json.loads(functions)), bool(foreign_keys)
-    )
+    names = frozenset(json.loads(functions))
+    if "sqrt" in names:
+        try:
+            connection.execute("SELECT sqrt(1)")
+        except pyrqlite.InvalidStatementError:
+            # An embedded server without extensions lists the functions that it hides.
+            names = frozenset(name for name in names if name not in NEEDED)
+    return Server(tuple(map(int, version.split("."))), names, bool(foreign_keys))
 
 
 class DatabaseWrapper(SQLiteWrapper):

@@ -4,30 +4,46 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.db.models import Aggregate, Case, Func, When, Window
+from django.core.exceptions import FieldError
+from django.db.models import Aggregate, Case, Func, IntegerField, Value, When, Window
+from django.db.models.deletion import get_candidate_relations_to_delete
+from django.db.models.expressions import BaseExpression
 from django.db.models.functions import Random
 from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
 from django.db.utils import NotSupportedError
 
+from django_rqlite.bindings import Place, has_bindings, inline
 from django_rqlite.functions import (
     AGGREGATES,
+    RANDOM,
+    REMAINDER_OF_INTEGERS,
     TEMPLATES,
     is_available,
     missing_function,
+    reverse_without_loop,
     template_of,
 )
 
+# SQLite does not enforce max_length, and a function may make a text longer.
+_SPARE_CHARACTERS = 64
+
 
 class SQLCompiler(compiler.SQLCompiler):
-    """Compiles queries and their expressions."""
+    """Compiles queries, and the expressions of queries and of the schema."""
+
+    is_for_default = False
 
     def compile(self, node: Any) -> Any:
         """Return the SQL of an expression, and its parameters."""
+        sql, params = self._compile_with_bindings(node)
+        return inline(sql, params, self._place(node)) if has_bindings(sql) else (sql, params)
+
+    def _compile_with_bindings(self, node: Any) -> Any:
         if isinstance(node, Func):
             name = _name(node)
             if name in TEMPLATES:
-                template = template_of(name, self.connection.server.functions)
+                template = self._template(name, node)
                 if name in AGGREGATES:
                     node = _without_filter(node)
                 implementation = getattr(node, "as_sqlite", node.as_sql)
@@ -43,6 +59,25 @@ class SQLCompiler(compiler.SQLCompiler):
             )
         return super().compile(node)
 
+    def _place(self, node: Any) -> Place:
+        # Django leaves out the names of tables in generated fields, indexes and constraints, and only there.
+        if not self.query.alias_cols:
+            return Place.SCHEMA
+        return Place.WINDOW if _needs_own_query(node) else Place.QUERY
+
+    def _template(self, name: str, node: Any) -> str:
+        place = Place.QUERY if name in AGGREGATES else self._place(node)
+        if name in RANDOM and place is Place.SCHEMA and not self.is_for_default:
+            raise NotSupportedError(
+                f"{type(node).__name__} would give another value on every node: "
+                "in a schema, only db_default can have it"
+            )
+        if name == "REVERSE" and place is not Place.QUERY:
+            return reverse_without_loop(_longest_text(node) + _SPARE_CHARACTERS)
+        if name == "MOD" and place is not Place.QUERY and _takes_integers(node):
+            return REMAINDER_OF_INTEGERS
+        return template_of(name, self.connection.server.functions, loops=place is Place.QUERY)
+
 
 class SQLInsertCompiler(compiler.SQLInsertCompiler, SQLCompiler):
     """Compiles INSERT."""
@@ -50,6 +85,21 @@ class SQLInsertCompiler(compiler.SQLInsertCompiler, SQLCompiler):
 
 class SQLDeleteCompiler(compiler.SQLDeleteCompiler, SQLCompiler):
     """Compiles DELETE."""
+
+    def as_sql(self) -> Any:
+        """Return the statement. Raises NotSupportedError if it relies on an ON DELETE that the server ignores."""
+        if not self.connection.server.foreign_keys:
+            for relation in get_candidate_relations_to_delete(self.query.get_meta()):
+                if hasattr(relation.on_delete, "on_delete_sql") and self._has_table(relation):
+                    raise NotSupportedError(
+                        f"{relation.field} has on_delete={relation.on_delete}, but the server does not "
+                        "enforce foreign keys: start every rqlited with the flag -fk"
+                    )
+        return super().as_sql()
+
+    def _has_table(self, relation: Any) -> bool:
+        required = relation.related_model._meta.required_db_features
+        return all(getattr(self.connection.features, name, False) for name in required)
 
 
 class SQLUpdateCompiler(compiler.SQLUpdateCompiler, SQLCompiler):
@@ -70,6 +120,44 @@ def _name(node: Any) -> str:
     if "template" in node.extra or node.template != usual:
         return ""
     return str(node.extra.get("function", node.function) or "").upper()
+
+
+def _needs_own_query(node: Any) -> bool:
+    """Return whether an expression would take the rows of a subquery, if it were in one."""
+    if isinstance(node, Window | Aggregate):
+        return isinstance(node, Window) or not node.contains_column_references
+    return any(map(_needs_own_query, getattr(node, "get_source_expressions", list)()))
+
+
+def _field_of(node: Any) -> Any:
+    """Return the field that describes the values of an expression; None if Django cannot tell."""
+    try:
+        field = node.output_field
+    except FieldError:
+        return None
+    return field.output_field if field.generated else field
+
+
+def _takes_integers(node: Any) -> bool:
+    return all(isinstance(_field_of(each), IntegerField) for each in node.get_source_expressions())
+
+
+def _longest_text(node: Any) -> int:
+    """Return the length of all texts in an expression together. Raises NotSupportedError if one has no limit."""
+    if isinstance(node, Value):
+        return len(str(node.value))
+    field = _field_of(node)
+    declared = getattr(field, "max_length", None) or 0
+    sources = [each for each in node.get_source_expressions() if isinstance(each, BaseExpression)]
+    if sources:
+        return max(declared, sum(map(_longest_text, sources)))
+    unlimited = ("CharField", "TextField", "JSONField")
+    if not declared and (field is None or field.get_internal_type() in unlimited):
+        raise NotSupportedError(
+            "In a schema and over a window, Reverse needs to know how long its text can be: "
+            "give each field in it a max_length"
+        )
+    return declared
 
 
 def _without_filter(node: Any) -> Any:

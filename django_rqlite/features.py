@@ -31,10 +31,10 @@ class DatabaseFeatures(SQLiteFeatures):
     has_json_object_function = True
     # Django 6 has this feature. SQLite supports it since 3.44; the version is known only after connecting.
     supports_aggregate_order_by_clause = True
-    # Each node would make other random values for the rows, so the driver refuses such a statement.
-    supports_uuid4_function = False
-    supports_uuid4_function_in_default = False
-    supports_uuid7_function = False
+    # The driver draws the random values of a write. It refuses one that needs them for several rows of a table.
+    supports_uuid4_function = True
+    supports_uuid4_function_in_default = True
+    supports_uuid7_function = True
     has_select_for_update = True
     has_select_for_update_skip_locked = True
 
@@ -52,9 +52,16 @@ class DatabaseFeatures(SQLiteFeatures):
     @cached_property
     def django_test_skips(self) -> dict[str, set[str]]:
         """The tests of Django that cannot pass with this backend, by reason."""
-        return skips(self.connection.server.functions)
+        return skips(self.connection.server.functions, self.connection.server.foreign_keys)
 
     @cached_property
     def supports_foreign_keys(self) -> bool:
         """Whether the nodes run with `-fk`."""
         return bool(self.connection.server.foreign_keys)
+
+    @property
+    def supports_on_delete_db_cascade(self) -> bool:
+        """Whether the server runs ON DELETE. If not, a field that relies on it is the error fields.E324."""
+        return bool(self.connection.server.foreign_keys)
+
+    supports_on_delete_db_null = supports_on_delete_db_default = supports_on_delete_db_cascade

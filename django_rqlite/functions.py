@@ -1,6 +1,6 @@
 """Plain SQL for the functions that Django's SQLite backend writes in Python.
 
-A template has `%(expressions)s` once; a subquery then names the arguments a, b and c.
+A template has `%(expressions)s` once; a binding then names the arguments a, b and c.
 Some functions cannot be written as plain SQL. rqlite's build of SQLite has no mathematical functions, no REGEXP and
 no hashes, but a node may load extensions that have them.
 """
@@ -13,20 +13,30 @@ from typing import NamedTuple
 
 from django.db.utils import NotSupportedError
 
+from django_rqlite.bindings import bind
+
 _LIST = "json_group_array(%(distinct)s%(expressions)s)"
 
 
 class Template(NamedTuple):
-    """SQL with a place for the arguments, and the functions of the server that it needs, in lower case."""
+    """SQL with a place for the arguments, and the functions of the server that it needs, in lower case.
+
+    A loop is a subquery that cannot be inlined. So a schema takes the next template of the function.
+    """
 
     sql: str
     needs: frozenset[str] = frozenset()
+    has_loop: bool = False
 
 
 def _with_names(arguments: str, body: str, *needs: str) -> Template:
-    """Return the template of an expression. Its arguments are named, for example `a,b`, and evaluated once."""
-    text = f"(WITH _given({arguments}) AS (SELECT %(expressions)s) SELECT {body} FROM _given)"
-    return Template(text, frozenset(needs))
+    """Return the template of an expression. Its arguments are named, for example `a,b`."""
+    return Template(bind(arguments, "%(expressions)s", body.replace("%", "%%")), frozenset(needs))
+
+
+def _refusal(message: str) -> str:
+    """Return SQL that fails its statement. The driver raises NotSupportedError with the message."""
+    return f"json_extract('{{}}','pyrqlite refuses: {message}')"
 
 
 def _repeated(count: str, text: str) -> str:
@@ -37,32 +47,100 @@ def _plain(needs: str) -> Template:
     return Template(f"{needs}(%(expressions)s)", frozenset({needs}))
 
 
-# Newton's method, from above. It ends when the value no longer decreases.
+def _upper_half(value: str) -> str:
+    """Return the SQL for a REAL, rounded to 26 bits. The product of two such numbers is exact."""
+    return f"({value}*{2**27 + 1}.0-{value}*{2**27}.0)"
+
+
+# Between these, a REAL can be split and multiplied without overflow or underflow.
+_SPLITTABLE = "BETWEEN 1e-290 AND 1e290"
+
+
+def _last_digits(value: str, estimate: str) -> str:
+    """Return the SQL for a square root, rounded as C's sqrt rounds it. `estimate` has eight good digits."""
+    root = _upper_half(estimate)
+    return f"{root}+({value}-{root}*{root})/(1.5*{root}+{value}/(2*{root}))"
+
+
 def _root(value: str) -> str:
+    """Return the SQL for Newton's method, from above. It ends when the value no longer decreases."""
     return (
-        f"(WITH RECURSIVE _root(v,x) AS (SELECT {value}+0.0,max({value},1.0) UNION ALL "
+        f"(WITH RECURSIVE _root(v,x) AS (SELECT {value}+0.0,max({value}+0.0,1.0) UNION ALL "
         "SELECT v,(x+v/x)/2 FROM _root WHERE (x+v/x)/2<x) "
-        "SELECT CASE WHEN v>0 THEN min(x) WHEN v=0 THEN 0.0 END FROM _root)"
+        f"SELECT CASE WHEN v {_SPLITTABLE} THEN {_last_digits('v', 'min(x)')} "
+        "WHEN v>0 THEN min(x) WHEN v=0 THEN 0.0 END FROM _root)"
     )
 
 
-# Long division: subtract the largest y * 2^n that fits, then the next one. Every step is exact.
+def _root_without_loop() -> Template:
+    """Return the template of Newton's method in five steps, from half of the decimal exponent."""
+    estimate = "('3.1e'||(substr(printf('%%.0e',a),3)>>1))"
+    for _ in range(5):
+        estimate = f"(({estimate}+a/{estimate})/2)"
+    return _with_names(
+        "a",
+        f"CASE WHEN a+0 {_SPLITTABLE} THEN {_last_digits('a', estimate)} WHEN a+0=0 THEN 0.0 "
+        f"WHEN a+0>0 THEN {_refusal('Sqrt takes no number outside of 1e-290 to 1e290 here')} END",
+    )
+
+
+# For REALs, SQLite's operator gives the remainder of their whole parts, as a REAL.
+_OF_WHOLE_NUMBERS = (
+    "WHEN a=CAST(a AS INTEGER) AND b=CAST(b AS INTEGER) "
+    f"AND max(abs(a+0.0),abs(b+0.0))<{2**63}.0 THEN (a+0.0)%%(b+0.0)"
+)
+# The SQL of a template for MOD without a loop. It repeats its arguments far less than that for any number.
+REMAINDER_OF_INTEGERS = _with_names(
+    "a,b",
+    f"CASE {_OF_WHOLE_NUMBERS} WHEN a+b IS NOT NULL "
+    f"THEN {_refusal('Mod of integer fields takes only integers here')} END",
+).sql
+# Long division: subtract the largest b * 2^n that fits, then the next one. Every step is exact.
 _REMAINDER = (
-    "(WITH RECURSIVE _given(x,y) AS (SELECT %(expressions)s),"
-    "_mod(a,p,up) AS (SELECT abs(x+0.0),abs(y+0.0),1 FROM _given WHERE y<>0 AND abs(x)<9e999 UNION ALL "
-    "SELECT CASE WHEN up OR a<p THEN a ELSE a-p END,CASE WHEN up AND p<=a/2 THEN p*2 WHEN up THEN p ELSE p/2 END,"
-    "up AND p<=a/2 FROM _mod,_given WHERE (up OR p>=abs(y)) AND abs(y)<9e999) "
-    "SELECT CASE WHEN typeof(x)='integer' AND typeof(y)='integer' THEN x%%%%y "
-    "WHEN x<0 THEN -(SELECT min(a) FROM _mod) ELSE (SELECT min(a) FROM _mod) END FROM _given)"
+    "(WITH RECURSIVE _given(a,b) AS (SELECT %(expressions)s),"
+    "_mod(r,p,up) AS (SELECT abs(a+0.0),abs(b+0.0),1 FROM _given WHERE b<>0 AND abs(a+0.0)<9e999 UNION ALL "
+    "SELECT CASE WHEN up OR r<p THEN r ELSE r-p END,CASE WHEN up AND p<=r/2 THEN p*2 WHEN up THEN p ELSE p/2 END,"
+    "up AND p<=r/2 FROM _mod,_given WHERE (up OR p>=abs(b+0.0)) AND abs(b+0.0)<9e999) "
+    f"SELECT CASE {_OF_WHOLE_NUMBERS.replace('%', '%%')} "
+    "WHEN a<0 THEN -(SELECT min(r) FROM _mod) ELSE (SELECT min(r) FROM _mod) END FROM _given)"
 )
 
 
+def _remainder_without_loop() -> Template:
+    """Return the template that subtracts quotient times divisor, as four exact products of their halves."""
+    quotient, upper = "CAST((a+0.0)/b AS INTEGER)", _upper_half("b")
+    rest = "a" + "".join(
+        f"-{factor}*{half}"
+        for factor in (f"({quotient}/{2**26}*{2**26})", f"({quotient}%%{2**26})")
+        for half in (upper, f"(b-{upper})")
+    )
+    return _with_names(
+        "a,b",
+        f"CASE {_OF_WHOLE_NUMBERS} WHEN abs(a+0.0)<abs(b+0.0) THEN a+0.0 "
+        f"WHEN abs((a+0.0)/b)<{2**52} AND abs(b+0.0) {_SPLITTABLE} "
+        # The quotient may have been rounded up.
+        f"THEN {rest}+(({rest})*sign(a)<0)*sign(a)*abs(b+0.0) "
+        "WHEN b<>0 AND abs(a+0.0)<9e999 "
+        f"THEN {_refusal('Mod takes no fractions with a quotient above 4e15 here, nor huge numbers')} END",
+    )
+
+
 def _rounded(compared: str, step: str) -> Template:
+    """Return the template of floor or ceiling. As SQLite's own, it keeps the type of its argument."""
     return _with_names(
         "a",
-        "CASE WHEN abs(a)>=9007199254740992 OR typeof(a)='integer' THEN a "
-        f"WHEN a IS NOT NULL THEN CAST(a AS INTEGER){step}(a{compared}CAST(a AS INTEGER)) END",
+        "CASE WHEN typeof(a+0)='integer' OR abs(a+0)>=9007199254740992 THEN a+0 "
+        f"ELSE CAST(a+0 AS INTEGER){step}(a+0{compared}CAST(a+0 AS INTEGER))+0.0 END",
     )
+
+
+def reverse_without_loop(longest: int) -> str:
+    """Return the SQL of a template for REVERSE. It refuses a text with more than `longest` characters."""
+    parts = [f"substr(a,-{place},1)" for place in range(1, longest + 1)]
+    while len(parts) > 1:  # SQLite limits the depth of an expression
+        parts = [f"({'||'.join(parts[at : at + 16])})" for at in range(0, len(parts), 16)]
+    refusal = _refusal(f"Reverse takes at most {longest} characters here: raise max_length")
+    return _with_names("a", f"CASE WHEN length(a)>{longest} THEN {refusal} ELSE {parts[0]} END").sql
 
 
 def _variance(divisor: str, root: bool) -> tuple[Template, ...]:
@@ -78,26 +156,31 @@ def _variance(divisor: str, root: bool) -> tuple[Template, ...]:
     )
 
 
-def _bitwise(step: str) -> tuple[Template, ...]:
-    """Return the template of an aggregate that combines integers one by one."""
-    numbers = "SELECT value,row_number() OVER () FROM json_each(a) WHERE value IS NOT NULL"
-    folded = (
-        f"WITH RECURSIVE _numbers(n,i) AS ({numbers}),_fold(acc,i) AS (SELECT n,1 FROM _numbers WHERE i=1 "
-        f"UNION ALL SELECT {step},f.i+1 FROM _fold f,_numbers m WHERE m.i=f.i+1) "
-        "SELECT acc FROM _fold ORDER BY i DESC LIMIT 1"
+def _bitwise(of_bit: str) -> tuple[Template, ...]:
+    """Return the template of an aggregate that combines each of the 64 bits by itself, in one pass."""
+    bits = "|".join(f"({of_bit.format(f'value>>{place}&1')}<<{place})" for place in range(64))
+    return (
+        Template(f"(WITH _given(a) AS (SELECT {_LIST}) SELECT {bits} FROM _given,json_each(a))"),
     )
-    return (Template(f"(WITH _given(a) AS (SELECT {_LIST}) SELECT ({folded}) FROM _given)"),)
 
 
 def _hash(name: str) -> tuple[Template, ...]:
-    def of(function: str) -> Template:
-        value = f"{function}(a)"
-        body = f"lower(CASE typeof({value}) WHEN 'blob' THEN hex({value}) ELSE {value} END)"
-        return _with_names("a", body, function)
+    """Return the templates for sqlean's function, which gives a blob, and for one that may give a text."""
+    either = f"lower(CASE typeof({name}(a)) WHEN 'blob' THEN hex({name}(a)) ELSE {name}(a) END)"
+    return (
+        _with_names("a", f"nullif(lower(hex(crypto_{name}(a))),'')", f"crypto_{name}"),
+        _with_names("a", either, name),
+    )
 
-    return of(f"crypto_{name}"), of(name)
+
+def _uuid(first: str, version: int) -> tuple[Template, ...]:
+    """Return the template of a UUID (RFC 9562) that begins with these 12 digits."""
+    variant = "substr('89ab',1+(random()&3),1)"
+    rest = f"substr(hex(randomblob(2)),2)||{variant}||substr(hex(randomblob(8)),2)"
+    return (Template(f"lower({first}||'{version}'||{rest})"),)
 
 
+_MILLISECONDS = "CAST(round(julianday('now')*86400000) AS INTEGER)-210866760000000"  # since 1970
 _PADDING = "CASE WHEN c IS NULL THEN NULL WHEN b<0 THEN substr(a,1,max(length(a)+b,0)) "
 
 TEMPLATES: dict[str, tuple[Template, ...]] = {
@@ -107,8 +190,15 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
     "DEGREES": (Template(f"((%(expressions)s)*{180 / math.pi!r})"),),
     "RADIANS": (Template(f"((%(expressions)s)*{math.pi / 180!r})"),),
     "PI": (Template(f"({math.pi!r})"),),
-    "MOD": (Template(_REMAINDER),),
-    "SQRT": (_plain("sqrt"), _with_names("a", _root("a"))),
+    "MOD": (Template(_REMAINDER, has_loop=True), _remainder_without_loop()),
+    "SQRT": (
+        _plain("sqrt"),
+        Template(
+            f"(WITH _given(a) AS (SELECT %(expressions)s) SELECT {_root('a')} FROM _given)",
+            has_loop=True,
+        ),
+        _root_without_loop(),
+    ),
     "LPAD": (
         _with_names(
             "a,b,c",
@@ -122,7 +212,8 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
         Template(
             "(WITH RECURSIVE _given(a) AS (SELECT %(expressions)s),"
             "_reversed(i,s) AS (SELECT length(a),'' FROM _given UNION ALL "
-            "SELECT i-1,s||substr(a,i,1) FROM _reversed,_given WHERE i>0) SELECT s FROM _reversed WHERE i=0)"
+            "SELECT i-1,s||substr(a,i,1) FROM _reversed,_given WHERE i>0) SELECT s FROM _reversed WHERE i=0)",
+            has_loop=True,
         ),
     ),
     "VAR_POP": _variance("count(value)", root=False),
@@ -130,9 +221,11 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
     "STDDEV_POP": _variance("count(value)", root=True),
     "STDDEV_SAMP": _variance("(count(value)-1)", root=True),
     "ANY_VALUE": (Template("min(%(expressions)s)"),),
-    "BIT_AND": _bitwise("acc&n"),
-    "BIT_OR": _bitwise("acc|n"),
-    "BIT_XOR": _bitwise("(acc|n)-(acc&n)"),
+    "BIT_AND": _bitwise("min({})"),
+    "BIT_OR": _bitwise("max({})"),
+    "BIT_XOR": _bitwise("(sum({})&1)"),
+    "UUIDV4": _uuid("hex(randomblob(6))", 4),
+    "UUIDV7": _uuid(f"printf('%%%%012x',{_MILLISECONDS})", 7),
     # 53 random bits, as Python's random() makes them.
     "RAND": (Template("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
     "COT": (Template("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
@@ -158,6 +251,8 @@ AGGREGATES = frozenset(
         "BIT_XOR",
     }
 )
+NEEDED = frozenset(need for each in TEMPLATES.values() for one in each for need in one.needs)
+RANDOM = frozenset({"RAND", "UUIDV4", "UUIDV7"})
 _EXTENSIONS = {
     **dict.fromkeys(("REGEXP",), "regexp"),
     **dict.fromkeys(("MD5", "SHA1", "SHA256", "SHA384", "SHA512"), "crypto"),
@@ -171,11 +266,14 @@ def is_available(name: str, functions: Collection[str]) -> bool:
     return any(template.needs <= frozenset(functions) for template in TEMPLATES[name])
 
 
-def template_of(name: str, functions: Collection[str]) -> str:
-    """Return the SQL for a key of TEMPLATES; NotSupportedError if the server lacks what all its templates need."""
+def template_of(name: str, functions: Collection[str], *, loops: bool = True) -> str:
+    """Return the SQL for a key of TEMPLATES; NotSupportedError if the server lacks what all its templates need.
+
+    Without `loops`, all its subqueries are bindings. For REVERSE, use `reverse_without_loop` then.
+    """
     available = frozenset(functions)
     for template in TEMPLATES[name]:
-        if template.needs <= available:
+        if template.needs <= available and (loops or not template.has_loop):
             return template.sql
     raise missing_function(
         name, " or ".join(f"{need}()" for template in TEMPLATES[name] for need in template.needs)

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import itertools
+from collections.abc import Iterator
 from typing import Any
 
 from django.db.backends.base.introspection import TableInfo
 from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
 
+from django_rqlite.bindings import TOKEN
 from pyrqlite import INTERNAL_PREFIX
 
 
 class DatabaseIntrospection(SQLiteIntrospection):
-    """SQLite's introspection, without the driver's own tables."""
+    """SQLite's introspection, without the driver's own tables.
+
+    Django reads definitions with sqlparse, which refuses long ones. So it gets only their outlines.
+    """
 
     def get_table_list(self, cursor: Any) -> list[TableInfo]:
         """Return the tables and views."""
@@ -20,3 +26,44 @@ class DatabaseIntrospection(SQLiteIntrospection):
             for table in super().get_table_list(cursor)
             if not table.name.startswith(INTERNAL_PREFIX)
         ]
+
+    def _parse_table_constraints(self, sql: str, columns: Any) -> Any:
+        return super()._parse_table_constraints(_outline(sql), columns)
+
+    def _get_index_columns_orders(self, sql: str) -> Any:
+        return super()._get_index_columns_orders(_outline(sql))
+
+    def _get_column_collations(self, cursor: Any, table_name: str) -> dict[str, str]:
+        query = "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = %s"
+        (sql,) = cursor.execute(query, [table_name]).fetchone() or ("",)
+        words = [word for word, depth in _tokens(sql) if depth == 1 and not word.isspace()]
+        collations, column = {}, ""
+        for before, word in zip([",", *words], words, strict=False):
+            if before == ",":
+                column = word.strip('"`[]')
+            elif before.upper() == "COLLATE":
+                collations[column] = word
+        return collations
+
+
+def _tokens(sql: str) -> Iterator[tuple[str, int]]:
+    """Yield each token, with the number of parentheses around it."""
+    depth = 0
+    for token in TOKEN.findall(sql):
+        depth -= token == ")"
+        yield token, depth
+        depth += token == "("
+
+
+def _outline(sql: str) -> str:
+    """Return a definition in which the inner parts of expressions are only their names, each once."""
+    kept: list[str] = []
+    names: dict[str, None] = {}
+    tokens = [*_tokens(sql), ("", 0)]
+    for (token, depth), (following, _) in itertools.pairwise(tokens):
+        if depth <= 2:
+            kept += (" ".join(names), token)
+            names = {}
+        elif token[0] == '"' or (token.isidentifier() and following != "("):
+            names[token] = None
+    return "".join(kept)

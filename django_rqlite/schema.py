@@ -10,8 +10,11 @@ from typing import Any
 
 from django.db import transaction
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.backends.ddl_references import Statement
 from django.db.backends.sqlite3.schema import DatabaseSchemaEditor as SQLiteSchemaEditor
 from django.db.backends.utils import strip_quotes
+from django.db.models import Value
+from django.db.models.sql import Query
 
 from pyrqlite import INTERNAL_PREFIX, DeterminismWarning, fold, quote_name
 
@@ -69,10 +72,36 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             with self.connection.connection.migration(check_foreign_keys=not is_enforced):
                 yield
 
+    def execute(self, sql: Any, params: Any = ()) -> None:
+        """Run a statement. An index and the copy of a rebuild have their values, so `%` means itself there."""
+        is_complete = isinstance(sql, Statement) or str(sql).startswith('INSERT INTO "new__')
+        super().execute(sql, None if is_complete and not params else params)
+
+    def db_default_sql(self, field: Any) -> Any:
+        """Return the SQL of a DEFAULT, and no parameters. Like all of the schema, it has no subquery."""
+        expression = field._db_default_expression
+        if isinstance(expression, Value):
+            return super().db_default_sql(field)
+        query = Query(field.model, alias_cols=False)
+        compiler = query.get_compiler(connection=self.connection)
+        compiler.is_for_default = True
+        # Django does not resolve it. Then `Now() + timedelta(...)` would add microseconds to the year.
+        sql, params = compiler.compile(expression.resolve_expression(query))
+        return f"({sql % tuple(map(self.prepare_default, params))})", []
+
     def create_model(self, model: Any) -> None:
         """Create a table."""
         with self._migration():
             super().create_model(model)
+
+    def add_field(self, model: Any, field: Any) -> None:
+        """Add a column. It gets its REFERENCES also without `-fk`, so that a later `-fk` enforces it."""
+        features = self.connection.features
+        is_enforced, features.supports_foreign_keys = features.supports_foreign_keys, True
+        try:
+            super().add_field(model, field)
+        finally:
+            features.supports_foreign_keys = is_enforced
 
     def delete_model(self, model: Any, handle_autom2m: bool = True) -> None:
         """Delete a table. The commit raises IntegrityError if rows of other tables still refer to it."""

@@ -33,6 +33,11 @@ _ALWAYS = {
         "get_or_create.tests.UpdateOrCreateTransactionTests.test_creation_in_transaction",
         "get_or_create.tests.UpdateOrCreateTransactionTests.test_updates_in_transaction",
     },
+    "An UPDATE of several rows would draw other random values on every node.": {
+        f"db_functions.test_uuid.TestUUID.test_uuid{version}"
+        for version in (4, 7)
+        if django.VERSION >= (6, 1)
+    },
     "skip_locked waits, and skips nothing.": {
         "select_for_update.tests.SelectForUpdateTests.test_skip_locked_skips_locked_rows",
     },
@@ -134,11 +139,19 @@ _NEEDED = {
 }
 
 
-def skips(functions: Collection[str]) -> dict[str, set[str]]:
-    """Return the tests to skip on a server with these functions."""
+_WITHOUT_FOREIGN_KEYS = {
+    "Tables have their REFERENCES also without -fk; the test expects none.": {
+        f"schema.tests.SchemaTests.test_alter_field_{name}"
+        for name in ("fk_keeps_index", "fk_to_o2o", "o2o_keeps_unique", "o2o_to_fk")
+    },
+}
+
+
+def skips(functions: Collection[str], foreign_keys: bool) -> dict[str, set[str]]:
+    """Return the tests to skip on a server that has these functions, and enforces foreign keys or not."""
     lacking = {
         f"{name} needs an extension, which the server has not loaded.": tests
         for name, tests in _NEEDED.items()
         if not is_available(name, functions)
     }
-    return {**_ALWAYS, **lacking}
+    return {**_ALWAYS, **lacking, **({} if foreign_keys else _WITHOUT_FOREIGN_KEYS)}

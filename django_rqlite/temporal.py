@@ -13,14 +13,15 @@ from typing import NamedTuple
 from django.db.backends.utils import split_tzname_delta
 from django.db.utils import OperationalError
 
+from django_rqlite.bindings import bind
 from django_rqlite.zones import wall_offset_sql, zone
 
 Sql = tuple[str, tuple[object, ...]]
 
-# The placeholder for the value in the texts below, and its name in a subquery.
-_VALUE = "\0"
-_NAME = "_value"
+_VALUE = "a"  # its name in a binding
 _DAY = 86_400_000_000  # microseconds
+# SQLite divides towards zero. With these added, no number of days or seconds is negative.
+_DAYS_AHEAD, _SECONDS_AHEAD = 4_000_000, 100_000_000_000
 
 _PARTS = {
     "year": "CAST(strftime('%%Y',{x}) AS INTEGER)",
@@ -73,7 +74,7 @@ def extract_of_time(kind: str, sql: str, params: tuple[object, ...]) -> Sql:
     """Return the SQL for a part of a time of day."""
     if kind == "microsecond":
         return _over(sql, params, _fraction(9))
-    return _localized(sql, params, _known(_PARTS, kind), AS_STORED)
+    return _over(sql, params, _known(_PARTS, kind).format(x=f"substr({_VALUE},1,8)"))
 
 
 def truncate_to_date(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
@@ -92,7 +93,11 @@ def truncate(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> S
 
 def truncate_to_time(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return the SQL for the time of day at which the hour, minute or second begins."""
-    return _localized(sql, params, _known(_TIMES, kind), zones)
+    if _steps(zones):
+        return _localized(sql, params, _known(_TIMES, kind), zones)
+    # The value may have no date. SQLite 3.46 would round its fraction up, but not a tenth of it.
+    seconds = f"replace(substr({_VALUE},1,19),'.','.0')"
+    return _over(sql, params, _known(_TIMES, kind).format(x=seconds))
 
 
 def cast_to_date(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
@@ -118,15 +123,8 @@ def _fraction(point: int) -> str:
 
 
 def _over(sql: str, params: tuple[object, ...], body: str) -> Sql:
-    """Return `body` with `sql` as its value.
-
-    If the value occurs at most three times, `sql` is repeated: an index or a CHECK allows no subquery. Otherwise a
-    subquery names it.
-    """
-    uses = body.count(_VALUE)
-    if uses <= 3:
-        return body.replace(_VALUE, sql), params * uses
-    return f"(SELECT {body.replace(_VALUE, _NAME)} FROM (SELECT {sql} AS {_NAME}))", params
+    """Return `body` with `sql` as its value."""
+    return bind(_VALUE, sql, body), params
 
 
 def _localized(sql: str, params: tuple[object, ...], body: str, zones: Zones) -> Sql:
@@ -172,23 +170,18 @@ def _modifier(seconds: str) -> str:
 # Differences and durations.
 
 
-def _microseconds(value: str, point: int, before: str = "") -> str:
+def _microseconds(value: str, point: int) -> str:
     """Return the SQL for the microseconds since 1970 of a text that has its point at this position."""
     fraction = _FRACTION.format(v=value, point=point)
-    seconds = f"strftime('%%s',{before}substr({value},1,{point - 1}))"
-    return f"({seconds}*1000000+{fraction})"
+    return f"(unixepoch(substr({value},1,{point - 1}))*1000000+{fraction})"
 
 
 def difference(lhs: Sql, rhs: Sql, of_times: bool) -> Sql:
     """Return the SQL for the microseconds from `rhs` to `lhs`. Both are times of day, or neither is one."""
-    point, before = (9, "'1970-01-01 '||") if of_times else (20, "")
+    point = 9 if of_times else 20
     (left, left_params), (right, right_params) = lhs, rhs
-    if len(left) + len(right) < 200:
-        text = f"({_microseconds(left, point, before)}-{_microseconds(right, point, before)})"
-        return text, (*left_params * 2, *right_params * 2)
-    left_sql, right_sql = _microseconds("_lhs", point, before), _microseconds("_rhs", point, before)
-    text = f"(SELECT {left_sql}-{right_sql} FROM (SELECT {left} AS _lhs,{right} AS _rhs))"
-    return text, (*left_params, *right_params)
+    body = f"{_microseconds('a', point)}-{_microseconds('b', point)}"
+    return bind("a,b", f"{left},{right}", body), (*left_params, *right_params)
 
 
 def combine_durations(connector: str, lhs: str, rhs: str) -> str:
@@ -196,28 +189,21 @@ def combine_durations(connector: str, lhs: str, rhs: str) -> str:
 
     As in Python, a date changes only by whole days.
     """
-    source = f"(SELECT {lhs} AS _lhs,{rhs} AS _rhs)"
     if connector == "*":
-        return f"(SELECT _lhs*_rhs FROM {source})"
+        return f"({lhs})*({rhs})"
     if connector == "/":
-        return f"(SELECT CAST(_lhs AS REAL)/_rhs FROM {source})"
-    both_are_numbers = "typeof(_lhs)<>'text' AND typeof(_rhs)<>'text'"
-    moment = "CASE typeof(_lhs) WHEN 'text' THEN _lhs ELSE _rhs END"
-    duration = "CASE typeof(_lhs) WHEN 'text' THEN _rhs ELSE _lhs END"
-    if connector == "-":
-        moment = "CASE typeof(_lhs) WHEN 'text' THEN _lhs END"  # a duration minus a date is NULL
-    parts = (
-        f"SELECT {both_are_numbers} AS _plain,_lhs{connector}_rhs AS _number,{moment} AS _moment,"
-        f"CAST(round({duration}) AS INTEGER) AS _by FROM {source}"
+        return f"CAST({lhs} AS REAL)/({rhs})"
+    # A text is greater than any number.
+    moment, duration = ("max(a,b)", "min(a,b)") if connector == "+" else ("a", "b")
+    by = f"CAST(round({duration}) AS INTEGER)"
+    days = f"(({by}+{_DAYS_AHEAD * _DAY})/{_DAY}-{_DAYS_AHEAD})"
+    total = f"({_microseconds(moment, 20)}{connector}{by}+{_SECONDS_AHEAD * 1_000_000})"
+    numbers = "a+b" if connector == "+" else "CASE WHEN typeof(b)<>'text' THEN a-b END"
+    body = (
+        f"CASE WHEN typeof({moment})<>'text' THEN {numbers} "
+        f"ELSE CASE min(length({moment}),16) "
+        f"WHEN 10 THEN date(unixepoch(substr({moment},1,10)){connector}{days}*86400,'unixepoch') "
+        f"WHEN 16 THEN datetime({total}/1000000-{_SECONDS_AHEAD},'unixepoch')"
+        f"||replace('.'||substr(1000000+{total}%%1000000,2),'.000000','') END END"
     )
-    total = f"({_FRACTION.format(v='_moment', point=20)}{connector}_by)"
-    fraction = f"(({total}%%1000000+1000000)%%1000000)"
-    of_day = f"((_by%%{_DAY}+{_DAY})%%{_DAY})"
-    days = f"((_by-{of_day})/{_DAY})"
-    whole = f"datetime(substr(_moment,1,19),(({total}-{fraction})/1000000)||' seconds')"
-    digits = f"CASE {fraction} WHEN 0 THEN '' ELSE '.'||substr('00000'||{fraction},-6) END"
-    return (
-        "(SELECT CASE WHEN _plain THEN _number "
-        f"WHEN length(_moment)=10 THEN date(_moment,({connector}{days})||' days') "
-        f"ELSE {whole}||{digits} END FROM ({parts}))"
-    )
+    return bind("a,b", f"{lhs},{rhs}", body)

@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+import functools
+import itertools
+import json
 import math
+import operator
 import statistics
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
+import apsw
 import pytest
 from django.db.backends.sqlite3 import _functions as python
 from django.db.utils import NotSupportedError
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from django_rqlite.functions import TEMPLATES, template_of
+from django_rqlite.bindings import Place, bind, inline
+from django_rqlite.functions import TEMPLATES, reverse_without_loop, template_of
 from tests.django.values import Asker
+from tests.properties import examples
 
 TEXT = st.one_of(
     st.none(),
@@ -45,6 +53,27 @@ def call(ask: Asker, name: str, *arguments: object) -> Any:
     return of_parameters
 
 
+def call_in_schema(ask: Asker, template: str, *arguments: object) -> Any:
+    """What a template gives without any subquery."""
+    marks = ",".join(["%s"] * len(arguments))
+    sql, params = inline(template % {"expressions": marks}, arguments, Place.SCHEMA)
+    assert "SELECT" not in sql
+    return ask.value(sql, params)
+
+
+def test_inlining_keeps_texts_names_and_the_order_of_parameters() -> None:
+    inner = bind("a", '"t"."a, b"', "a||'a)'||a")
+    sql = "%s||" + bind("a,b", f"f(%s,','),{inner}||%s", "b%%a-b")
+    b = """(("t"."a, b"||'a)'||"t"."a, b")||%s)"""
+    assert inline(sql, [0, 1, 2], Place.SCHEMA) == (f"%s||({b}%%(f(%s,','))-{b})", [0, 2, 1, 2])
+
+
+@pytest.mark.parametrize("value", ["random()", "(SELECT 1)", "'" + "long" * 500 + "'"])
+def test_a_query_evaluates_some_values_once(value: str) -> None:
+    sql = bind("a", value, "a-a")
+    assert inline(sql, (), Place.QUERY) == (sql, ())
+
+
 @given(TEXT, COUNT, TEXT)
 def test_pads(ask: Asker, text: str | None, count: int | None, fill: str | None) -> None:
     assert call(ask, "LPAD", text, count, fill) == python._sqlite_lpad(text, count, fill)
@@ -55,6 +84,7 @@ def test_pads(ask: Asker, text: str | None, count: int | None, fill: str | None)
 def test_repeat_and_reverse(ask: Asker, text: str | None, count: int | None) -> None:
     assert call(ask, "REPEAT", text, count) == python._sqlite_repeat(text, count)
     assert call(ask, "REVERSE", text) == python._sqlite_reverse(text)
+    assert call_in_schema(ask, reverse_without_loop(20), text) == python._sqlite_reverse(text)
 
 
 @given(NUMBER)
@@ -75,6 +105,15 @@ def test_remainder(ask: Asker, x: float, y: float) -> None:
     assert call(ask, "MOD", x, y) == math.fmod(x, y)
 
 
+@given(st.floats(-1e15, 1e15), st.floats(1e-200, 1e200), st.sampled_from([-1, 0, 1]))
+def test_remainder_without_a_loop(ask: Asker, quotient: float, y: float, step: int) -> None:
+    template = template_of("MOD", (), loops=False)
+    # Beside a multiple of y, the quotient may be rounded up.
+    for x in (quotient * y, math.nextafter(int(quotient) * y, step * math.inf if step else 0)):
+        assert call_in_schema(ask, template, x, y) == math.fmod(x, y)
+        assert call_in_schema(ask, template, x, -y) == math.fmod(x, -y)
+
+
 def test_remainder_without_an_answer(ask: Asker) -> None:
     assert call(ask, "MOD", 5.5, 0) is None
     assert call(ask, "MOD", None, 2) is None
@@ -90,6 +129,16 @@ def test_bits(ask: Asker, x: int, y: int) -> None:
 @given(st.floats(0, 1e300, allow_subnormal=False))
 def test_root(ask: Asker, x: float) -> None:
     assert math.isclose(call(ask, "SQRT", x), math.sqrt(x), rel_tol=1e-15)
+
+
+def test_roots_are_rounded_as_in_c(ask: Asker) -> None:
+    values = [*range(300), *(1.37**power for power in range(-2000, 2000, 7))]
+    for loops in (True, False):
+        sql, _ = inline(
+            template_of("SQRT", (), loops=loops) % {"expressions": '"x"'}, (), Place.QUERY
+        )
+        found = ask.over_rows(f"json_group_array(printf('%%!.17g',{sql}))", values)
+        assert [*map(float, json.loads(found))] == [*map(math.sqrt, values)]
 
 
 def test_root_of_whole_and_negative_numbers(ask: Asker) -> None:
@@ -133,6 +182,27 @@ def test_aggregates_of_bits(ask: Asker) -> None:
         for name in ("BIT_AND", "BIT_OR", "BIT_XOR")
     ]
     assert found == [12 & 10 & 7, 12 | 10 | 7, 12 ^ 10 ^ 7]
+
+
+@examples(10)
+@given(st.lists(st.integers(-(2**63), 2**63 - 1), min_size=1, max_size=5))
+def test_all_64_bits(ask: Asker, values: list[int]) -> None:
+    for name, combine in (("AND", operator.and_), ("OR", operator.or_), ("XOR", operator.xor)):
+        sql = template_of(f"BIT_{name}", ()) % {"expressions": "x", "distinct": ""}
+        assert ask.over_rows(sql, values) == functools.reduce(combine, values)
+
+
+@pytest.mark.parametrize("name", ["BIT_AND", "BIT_OR", "BIT_XOR"])
+def test_aggregates_of_bits_are_linear(name: str) -> None:
+    def steps(rows: int) -> int:
+        sql = template_of(name, ()) % {"expressions": "t.value", "distinct": ""}
+        ticks = itertools.count()
+        with closing(apsw.Connection(":memory:")) as database:
+            database.set_progress_handler(lambda: next(ticks) < 0, 100)
+            database.execute(f"SELECT {sql} FROM json_each(?) t", [str([1] * rows)]).fetchall()
+        return next(ticks)
+
+    assert 0 < steps(400) < 5 * steps(100)
 
 
 def test_random_numbers(ask: Asker) -> None:

@@ -262,3 +262,14 @@ def test_check_warns_of_foreign_keys(tables: Any) -> None:
     enforced = tables.features.supports_foreign_keys
     assert [warning.id for warning in found] == ([] if enforced else ["rqlite.W001"])
     assert all("-fk" in warning.hint for warning in found)
+
+
+def test_an_added_foreign_key_has_its_references(tables: Any) -> None:
+    was_enforced = tables.features.supports_foreign_keys
+    key = changed(models.ForeignKey(Order, models.DO_NOTHING, null=True, related_name="+"), "last")
+    key.remote_field.field_name = "id"
+    with connection.schema_editor() as editor:
+        editor.add_field(Customer, key)
+    with connection.cursor() as cursor:
+        assert "last_id" in connection.introspection.get_relations(cursor, "shop_customer")
+    assert tables.features.supports_foreign_keys == was_enforced

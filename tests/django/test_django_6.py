@@ -1,0 +1,115 @@
+"""What Django 6.1 has added: UUID functions, and ON DELETE in the database."""
+
+from __future__ import annotations
+
+import time
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import django
+import pytest
+from django.apps.registry import Apps
+from django.db import NotSupportedError, models, transaction
+from django.db.models import functions
+
+from tests.django.conftest import use
+from tests.servers import fresh
+
+pytestmark = pytest.mark.skipif(django.VERSION < (6, 1), reason="needs Django 6.1")
+
+
+@pytest.fixture(
+    params=[
+        "embedded_server",
+        "embedded_with_everything",
+        pytest.param("rqlited_node", marks=pytest.mark.rqlited),
+        pytest.param("rqlited_with_keys", marks=pytest.mark.rqlited),
+    ]
+)
+def database(request: pytest.FixtureRequest) -> Iterator[Any]:
+    """An empty database on servers with and without -fk."""
+    url = request.getfixturevalue(request.param).url
+    fresh(url)
+    made = use("default", url)
+    yield made
+    made.close()
+    made.settings_dict.update(NAME=":memory:", OPTIONS={})
+
+
+def model(apps: Apps, name: str, **fields: Any) -> Any:
+    meta = type("Meta", (), {"app_label": "shop", "apps": apps})
+    return type(name, (models.Model,), {"__module__": "shop", "Meta": meta, **fields})
+
+
+def create(database: Any, *tables: Any) -> None:
+    with database.schema_editor() as editor:
+        for each in tables:
+            editor.create_model(each)
+
+
+@pytest.mark.parametrize("version", [4, 7])
+def test_uuids(database: Any, version: int) -> None:
+    function = getattr(functions, f"UUID{version}")
+    key = models.UUIDField(primary_key=True, db_default=function())
+    token = model(Apps(), "Token", key=key, other=models.UUIDField(null=True))
+    create(database, token)
+    began = time.time()
+    told = [token.objects.create(), token.objects.create(other=function())]
+    told += token.objects.bulk_create(
+        [token(), token(other=function()), token(key=uuid.UUID(int=1))]
+    )
+    with transaction.atomic():
+        told += [token.objects.create(), *token.objects.bulk_create([token(), token()])]
+        assert token.objects.filter(pk=told[0].pk).update(other=function()) == 1
+    stored = dict(token.objects.values_list("key", "other"))
+    assert set(stored) == {each.pk for each in told}
+    with pytest.raises(NotSupportedError, match="more than one row"):
+        token.objects.update(other=function())
+    assert dict(token.objects.values_list("key", "other")) == stored
+    made = {*stored, *stored.values(), *token.objects.values_list(function(), flat=True)}
+    made -= {None, uuid.UUID(int=1)}
+    assert len(made) == 7 + 3 + 8
+    assert {(each.version, each.variant) for each in made} == {(version, uuid.RFC_4122)}
+    if version == 7:
+        assert all(began - 1 < (each.int >> 80) / 1000 < time.time() + 1 for each in made)
+
+
+def test_a_new_random_column_for_several_rows_changes_nothing(database: Any) -> None:
+    before = model(Apps(), "Token", note=models.TextField())
+    field = models.UUIDField(db_default=functions.UUID4())
+    after = model(Apps(), "Token", note=models.TextField(), key=field)
+    create(database, before)
+    before.objects.bulk_create([before(), before()])
+    with (
+        pytest.raises(NotSupportedError, match="more than one"),
+        database.schema_editor() as editor,
+    ):
+        editor.add_field(before, field)
+    before.objects.first().delete()
+    with database.schema_editor() as editor:
+        editor.add_field(before, field)
+    assert after.objects.get().key.version == 4
+
+
+@pytest.mark.parametrize(
+    ("rule", "left"), [("DB_CASCADE", []), ("DB_SET_NULL", [None]), ("DB_SET_DEFAULT", [1])]
+)
+def test_on_delete_leaves_no_orphans(database: Any, rule: str, left: list[int | None]) -> None:
+    apps = Apps(["tests.django.shop"])
+    parent = model(apps, "Parent")
+    key = models.ForeignKey(parent, getattr(models, rule), null=True, db_default=1)
+    child = model(apps, "Child", parent=key)
+    create(database, parent, child)
+    parent.objects.create(pk=1)
+    child.objects.create(parent=parent.objects.create(pk=2))
+    errors = {each.id for each in child.check(databases=["default"]) if each.is_serious()}
+    assert ("fields.E324" in errors) != database.server.foreign_keys
+    if database.server.foreign_keys:
+        parent.objects.get(pk=2).delete()
+    else:
+        for doomed in (parent.objects.get(pk=2), parent.objects.all()):
+            with pytest.raises(NotSupportedError, match=f"{rule}.*-fk"):
+                doomed.delete()
+        left = [2]
+    assert list(child.objects.values_list("parent", flat=True)) == left

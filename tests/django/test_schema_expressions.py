@@ -1,0 +1,342 @@
+"""Expressions in generated fields, indexes, constraints and defaults. Django's SQLite backend is the oracle."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+from django.apps.registry import Apps
+from django.db import IntegrityError, NotSupportedError, connections, models, transaction
+from django.db.backends.sqlite3.base import DatabaseWrapper as SQLiteWrapper
+from django.db.models import Count, F, Q, Value, Window
+from django.db.models import functions as f
+from django.utils import timezone
+
+from tests.counts.meter import measure
+from tests.django.conftest import use
+from tests.servers import fresh
+
+BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")
+INDIA = datetime.timezone(datetime.timedelta(hours=5, minutes=30))
+DAY = datetime.timedelta(days=1)
+BOTH = ("default", "stock")
+
+
+@pytest.fixture(
+    autouse=True,
+    params=[
+        "embedded_server",
+        pytest.param("rqlited_node", marks=pytest.mark.rqlited),
+        pytest.param("rqlited_with_keys", marks=pytest.mark.rqlited),
+    ],
+)
+def ours(request: pytest.FixtureRequest) -> Iterator[Any]:
+    """The default database on servers without extensions, and beside it Django's own as `stock`."""
+    url = request.getfixturevalue(request.param).url
+    fresh(url)
+    made = use("default", url)
+    stock = SQLiteWrapper({**made.settings_dict, "NAME": ":memory:"}, "stock")
+    connections["stock"] = stock
+    with timezone.override("UTC"):
+        yield made
+    del connections["stock"]
+    if stock.connection:
+        stock.connection.close()
+    made.close()
+    made.settings_dict.update(NAME=":memory:", OPTIONS={})
+
+
+def model(meta: dict[str, Any] | None = None, **fields: Any) -> Any:
+    """Return a model of the table `sample`, with a field of each type and those that are given."""
+    options = {"app_label": "a", "apps": Apps(), "db_table": "sample", **(meta or {})}
+    usual = {
+        "n": models.BigIntegerField(null=True),
+        "x": models.FloatField(null=True),
+        "price": models.DecimalField(max_digits=8, decimal_places=2, null=True),
+        "name": models.CharField(max_length=20, null=True, db_collation="NOCASE"),
+        "note": models.TextField(null=True),
+        "start": models.DateTimeField(null=True),
+        "end": models.DateTimeField(null=True),
+        "date": models.DateField(null=True),
+        "time": models.TimeField(null=True),
+        "span": models.DurationField(null=True),
+    }
+    body = {"__module__": "a", "Meta": type("Meta", (), options), **usual, **fields}
+    return type("Sample", (models.Model,), body)
+
+
+def row(n: int, x: float, name: str, start: str, span: datetime.timedelta) -> dict[str, Any]:
+    moment = datetime.datetime.fromisoformat(start + "Z")
+    times = {"start": moment, "end": moment + span / 3, "date": moment.date(), "span": span}
+    return {"n": n, "x": x, "price": Decimal(n) / 4, "name": name, "time": moment.time(), **times}
+
+
+ROWS = [
+    row(7, 2.5, "Köln", "2024-03-31 00:59:59.999999", datetime.timedelta(microseconds=1)),
+    row(-13, -0.3, "", "2024-10-27 22:30:00", -DAY * 1.5),
+    row(0, 1e6 + 0.1, "it's 100%s", "1969-12-31 23:00:00.000250", DAY * 400),
+    row(12, 9.0, "a" * 19 + "z", "2041-01-01 03:00:00", datetime.timedelta(seconds=-0.25)),
+    {},
+]
+PARTS = ["year", "iso_year", "quarter", "month", "week", "day", "week_day", "iso_week_day"]
+DATES, TIMES = ["year", "quarter", "month", "week", "day"], ["hour", "minute", "second"]
+EXPRESSIONS: dict[str, list[Any]] = {
+    "numbers": [
+        *(
+            function(name)
+            for function in (f.Floor, f.Ceil, f.Degrees, f.Radians, f.Sign, f.Round, f.Abs)
+            for name in ("n", "x", "price")
+        ),
+        f.Floor("x") / 4,
+        f.Floor(-F("x") * f.Pi()),
+        f.Mod("n", 5) / 2,
+        f.Mod("n", -5),
+        f.Mod("x", 0.1),
+        f.Mod("price", Decimal("0.5")),
+        f.Mod(100, "n"),
+        f.Floor(f.Mod(f.Ceil("x"), 7)),
+        F("n").bitxor(5),
+        F("n").bitxor(F("n") % 3).bitxor(-1),
+    ],
+    "roots": [f.Sqrt("x"), f.Sqrt("n")],
+    "texts": [
+        f.LPad("name", 8, Value("%s")),
+        f.RPad("name", F("n"), Value("-'")),
+        f.LPad(f.Cast("n", models.TextField()), 6, Value("0")),
+        f.Repeat("name", 3),
+        f.Repeat(Value("*"), F("n")),
+        f.Reverse("name"),
+        f.Reverse(f.Lower(f.Concat("name", "n", Value("!"), output_field=models.CharField()))),
+        f.Left(f.RPad("name", 5), 4),
+    ],
+    "parts": [
+        *(f.Extract(name, part) for name in ("start", "date") for part in PARTS),
+        *(f.Extract(name, part) for name in ("start", "time") for part in TIMES),
+        *(f.Trunc(name, kind) for name in ("start", "date") for kind in DATES),
+        *(f.Trunc(name, kind) for name in ("start", "time") for kind in TIMES),
+        f.TruncDate("start"),
+        f.TruncTime("start"),
+        f.Trunc("start", "month", output_field=models.DateField()),
+    ],
+    "zones": [
+        f.TruncDate("start", tzinfo=BERLIN),
+        f.TruncTime("start", tzinfo=BERLIN),
+        f.TruncQuarter("start", tzinfo=INDIA),
+        f.ExtractHour("start", tzinfo=NEW_YORK),
+        f.Mod(f.ExtractWeek(f.TruncDate("start", tzinfo=BERLIN)), 2),
+    ],
+    "durations": [
+        F("start") + F("span"),
+        F("span") + F("start"),
+        F("start") - F("span"),
+        F("date") + F("span"),
+        F("date") - F("span"),
+        F("time") + F("span"),
+        F("start") + DAY - F("span"),
+        F("end") - F("start"),
+        F("date") - Value(datetime.date(2000, 2, 29)),
+        F("time") - Value(datetime.time(12, 0, 0, 5)),
+        F("start") + (F("end") - F("start")),
+        F("span") + DAY,
+        *(
+            models.ExpressionWrapper(each, models.DurationField())
+            for each in (F("span") * 3, F("span") / 4, F("x") * F("span"))
+        ),
+        f.ExtractMonth(F("start") + F("span")),
+    ],
+}
+
+
+class Untyped(models.Field):
+    """A column that converts no value."""
+
+    def db_type(self, connection: Any) -> str:
+        return "blob"
+
+
+def generated(expression: Any, *, stored: bool = True) -> Any:
+    return models.GeneratedField(expression=expression, output_field=Untyped(), db_persist=stored)
+
+
+def create(sample: Any, *aliases: str) -> None:
+    for alias in aliases or BOTH:
+        with connections[alias].schema_editor() as editor:
+            editor.create_model(sample)
+
+
+def fill(sample: Any) -> None:
+    for alias in BOTH:
+        with transaction.atomic(alias):
+            sample.objects.using(alias).bulk_create(sample(**each) for each in ROWS)
+
+
+def ask(alias: str, sql: str) -> list[tuple[Any, ...]]:
+    with connections[alias].cursor() as cursor:
+        return [tuple(each) for each in cursor.execute(sql).fetchall()]
+
+
+def assert_same(sql: str) -> None:
+    """Assert that both databases give equal values of equal types."""
+    found, expected = ([[(v, type(v)) for v in each] for each in ask(db, sql)] for db in BOTH)
+    assert found == expected
+
+
+@pytest.mark.parametrize("kind", EXPRESSIONS)
+def test_values_are_those_of_sqlite(kind: str) -> None:
+    named = {f"g{number}": each for number, each in enumerate(EXPRESSIONS[kind])}
+    sample = model(**{name: generated(each) for name, each in named.items()})
+    create(sample)
+    fill(sample)
+    assert_same("SELECT * FROM sample ORDER BY id")
+    # Django validates constraints with a query, so that must agree with the schema.
+    query = sample.objects.order_by("id").values_list(*named.values())
+    assert list(query) == list(query.using("stock"))
+
+
+def test_constraints_and_indexes_outlive_migrations(ours: Any) -> None:
+    short = models.CheckConstraint(condition=Q(end__lte=F("start") + DAY * 200), name="short")
+    weekday = models.CheckConstraint(condition=~Q(start__iso_week_day=5), name="weekday")
+    daily = models.UniqueConstraint(f.TruncDate("start", tzinfo=BERLIN), name="daily")
+    long = models.Index((F("end") - F("start")).desc(), condition=Q(date__month__gt=2), name="long")
+    meta = {"constraints": [short, weekday, daily], "indexes": [long]}
+    # Too long for sqlparse.
+    root = {"root": generated(f.Sqrt("x"), stored=False)}
+    before = model(meta, **root)
+    after = model(
+        meta, root=generated(f.Sqrt("x"), stored=False), flag=models.BooleanField(default=0)
+    )
+    create(before)
+    fill(before)
+    with ours.schema_editor(collect_sql=True) as editor:
+        editor.add_field(before, after._meta.get_field("flag"))
+    assert any("CREATE UNIQUE INDEX" in sql for sql in editor.collected_sql)
+    described = []
+    for alias in BOTH:
+        connection, objects = connections[alias], after.objects.using(alias)
+        with connection.schema_editor() as editor:
+            editor.add_field(before, after._meta.get_field("flag"))
+        start = ROWS[0]["start"] + DAY
+        for name, values in {
+            "short": {"start": start, "end": start + DAY * 200.5},
+            "weekday": {"start": start + DAY * 4},
+            "daily": {"start": start - DAY * 0.9},
+        }.items():
+            with pytest.raises(IntegrityError, match=name):
+                objects.create(**values)
+        with connection.cursor() as cursor:
+            found = connection.introspection.get_constraints(cursor, "sample")
+            columns = connection.introspection.get_table_description(cursor, "sample")
+        described.append(
+            (
+                {name: set(each["columns"]) for name, each in found.items()},
+                {each.name: each.collation for each in columns},
+            )
+        )
+        rest = model({"constraints": [weekday]}, flag=models.BooleanField(default=0))
+        with connection.schema_editor() as editor:
+            editor.remove_index(after, long)
+            editor.remove_constraint(after, daily)
+            editor.remove_constraint(rest, short)
+        rest.objects.using(alias).create(start=ROWS[0]["start"], end=start + DAY * 999)
+    assert described[0] == described[1]
+    assert_same("SELECT * FROM sample ORDER BY id")
+
+
+def test_a_query_uses_the_index() -> None:
+    sample = model({"indexes": [models.Index(f.Floor("x"), name="whole")]})
+    create(sample, "default")
+    assert "whole" in sample.objects.alias(whole=f.Floor("x")).filter(whole=2).explain()
+
+
+@pytest.mark.parametrize("kind", sorted(set(EXPRESSIONS) - {"roots"}))
+def test_writes_need_no_dry_run(kind: str) -> None:
+    sample = model(**{f"g{n}": generated(each) for n, each in enumerate(EXPRESSIONS[kind])})
+    create(sample, "default")
+
+    def write(first: int) -> None:
+        with transaction.atomic():
+            for key, values in enumerate(ROWS, first):
+                sample.objects.create(pk=key, **values)
+            sample.objects.filter(pk=first).update(start=F("start") + DAY, x=f.Floor("x"))
+
+    write(1)  # the driver makes its own tables
+    assert measure(lambda: write(10)).entries == 1
+
+
+def test_defaults() -> None:
+    def fields() -> dict[str, Any]:
+        return {
+            "made": models.DateTimeField(db_default=f.Now()),
+            "due": models.DateTimeField(db_default=f.Now() + DAY * 30),
+            "today": models.DateField(db_default=f.TruncDate(f.Now(), tzinfo=BERLIN)),
+            "code": models.TextField(db_default=f.Reverse(f.LPad(Value("7%"), 4, Value("0")))),
+            "chance": models.FloatField(db_default=f.Random() * f.Floor(Value(2.5))),
+        }
+
+    sample = model(**fields())
+    create(sample, "default")
+    sample.objects.create()
+    sample.objects.bulk_create([sample(), sample(code="%700")])
+    for each in sample.objects.all():
+        assert each.due - each.made == DAY * 30
+        assert each.today == each.made.astimezone(BERLIN).date()
+        assert each.code == "%700"
+    assert len({each.chance for each in sample.objects.filter(chance__range=(0, 2))}) == 3
+
+
+def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
+    default = f.TruncMonth(Value(datetime.date(2024, 3, 30)))
+    before, after = model(), model(date=models.DateField(db_default=default))
+    create(before, "default")
+    before.objects.create()
+    for collect_sql in (True, False):
+        with ours.schema_editor(collect_sql=collect_sql) as editor:
+            editor.alter_field(before, *(each._meta.get_field("date") for each in (before, after)))
+    assert after.objects.get().date == datetime.date(2024, 3, 1)
+
+
+@pytest.mark.parametrize(
+    ("field", "message"),
+    [
+        (generated(f.Reverse("note")), "max_length"),
+        (generated(f.Power("x", 2)), "-extensions-path"),
+        (generated(f.Sqrt(f.Sqrt("x"))), "too long"),
+        (generated(f.Random()), "only db_default"),
+        (models.IntegerField(db_default=f.Floor(f.Random() * 6)), "random value several times"),
+    ],
+)
+def test_what_cannot_be_written_changes_nothing(ours: Any, field: Any, message: str) -> None:
+    sample = model()
+    create(sample, "default")
+    before = ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")
+    with pytest.raises(NotSupportedError, match=message), ours.schema_editor() as editor:
+        editor.add_field(sample, model(extra=field.clone())._meta.get_field("extra"))
+    assert ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'") == before
+
+
+@pytest.mark.parametrize("values", [{"name": "x" * 200}, {"x": 1e300}])
+def test_a_value_beyond_the_limits_is_refused(values: dict[str, Any]) -> None:
+    sample = model(back=generated(f.Reverse("name")), rest=generated(f.Mod("x", 0.1)))
+    create(sample, "default")
+    with pytest.raises(NotSupportedError, match="takes"):
+        sample.objects.create(**values)
+    with pytest.raises(NotSupportedError, match="takes"), transaction.atomic():
+        sample.objects.create(**values)
+    assert not sample.objects.exists()
+
+
+def test_functions_of_windows_and_counts() -> None:
+    sample = model()
+    create(sample)
+    fill(sample)
+    rank, last = Window(f.RowNumber(), order_by="id"), Window(f.Lag("start"), order_by="id")
+    for query in (
+        sample.objects.order_by("id").values_list(f.Floor(rank / 2.0), f.Mod(rank, 2), last + DAY),
+        sample.objects.order_by("id").values_list(f.TruncDate(last, tzinfo=BERLIN)),
+        sample.objects.values("note").annotate(a=f.Mod(Count("*"), 3), b=f.Sqrt(Count("*"))),
+    ):
+        assert list(query) == list(query.using("stock"))
