@@ -1,6 +1,6 @@
 # `make NAME` runs the environment NAME of tox.ini. Python, git and make are enough to start with.
 PYTHON ?= python3
-ENVIRONMENTS = test test-slow test-quick lint docs format benchmark oldest latest package constraints
+ENVIRONMENTS = test test-slow test-quick lint docs format benchmark oldest latest django6 package constraints
 
 .PHONY: help clean demo logs programs $(ENVIRONMENTS)
 
