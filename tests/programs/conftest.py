@@ -1,27 +1,33 @@
 """Run the programs of docs/programs.md as their readers do: in several processes, of which one is killed.
 
-A test module names its part of the page in `PROGRAM`, and is skipped if the program is not installed.
+A test module is skipped if its program is not installed. With the fixture `program` it names its part of the page
+in `PROGRAM`. With `compare` it runs the program unchanged: on a file, and with `pyrqlite run` on a cluster.
 """
 
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from tests.docs.pages import reader, steps
-from tests.rqlited import NodeOptions, RqlitedNode, wait_until
+from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.servers import ClusterFactory
 
 PAGE = Path(__file__).parents[2] / "docs" / "programs.md"
 PATIENCE = 90.0  # seconds
+T = TypeVar("T")
 
 
 class Process:
@@ -43,21 +49,21 @@ class Process:
 
     @property
     def output(self) -> str:
-        """What it has printed."""
-        return self.log.read_text()
+        """What it has printed, without the greeting of `pyrqlite run`."""
+        return re.sub(r"pyrqlite: .* is redirected to .*\n", "", self.log.read_text())
 
-    def wait_for(self, text: str) -> None:
+    def wait_for(self, text: str, seconds: float = PATIENCE) -> None:
         """Wait until it has printed this."""
         wait_until(
             lambda: text in self.output or self._process.poll() is not None,
             what=f"{self.command} prints {text!r}",
-            seconds=PATIENCE,
+            seconds=seconds,
         )
         assert text in self.output, self.output
 
-    def finish(self) -> str:
+    def finish(self, seconds: float = PATIENCE) -> str:
         """Wait for its end, which has to be a success, and return what it has printed."""
-        assert self._process.wait(PATIENCE) == 0, self.output
+        assert self._process.wait(seconds) == 0, self.output
         return self.output
 
     def kill(self) -> None:
@@ -123,3 +129,79 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
         started = Program(tmp_path, url, leader, command, follower.namespace)
         follower.stack.callback(started.stop)
         yield started
+
+
+@dataclass
+class Site:
+    """An empty folder in which a scenario runs its commands. With a `cluster`, `file` is redirected to it."""
+
+    folder: Path
+    file: str
+    cluster: RqlitedCluster | None = None
+    processes: list[Process] = field(default_factory=list)
+
+    def start(self, command: str) -> Process:
+        """Start a command of the shell. For variables, begin it with `env`."""
+        if self.cluster is not None:
+            nodes = ",".join(node.http_address for node in self.cluster.nodes)
+            database = shlex.quote(f"{self.file}=http://{nodes}")
+            command = f"python -m pyrqlite run --database {database} -- {command}"
+        self.processes.append(Process(command, self.folder, len(self.processes)))
+        return self.processes[-1]
+
+    def run(self, command: str, seconds: float = PATIENCE) -> str:
+        """Run a command, which has to succeed. Return what it has printed, with "." for the folder."""
+        return self.start(command).finish(seconds).replace(str(self.folder), ".")
+
+    def query(self, sql: str) -> str:
+        """Return the rows of a query, one in a line, as `sqlite3` shows them to the program."""
+        code = "import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).execute(sys.argv[2]), sep='\\n')"
+        return self.run(shlex.join(["python", "-c", code, self.file, sql]))
+
+    def kill_leader(self) -> None:
+        """Kill the leader of the cluster; on a file, do nothing."""
+        if self.cluster is not None:
+            self.cluster.leader().kill()
+
+    def close(self) -> None:
+        """Kill all processes."""
+        for process in self.processes:
+            process.kill()
+
+
+@dataclass
+class Comparison:
+    """The fixture `compare`. Mark its tests with `cluster`."""
+
+    folder: Path
+    start_cluster: ClusterFactory
+
+    def __call__(self, scenario: Callable[[Site], T], file: str, *, foreign_keys: bool) -> T:
+        """Run a scenario on a file, and on three nodes. Return its result, which has to be the same on both.
+
+        The scenario has to call `kill_leader` once. `file` is relative to the folder of the site.
+        """
+        expected = self._run(scenario, Site(self.folder / "on-file", file))
+        cluster = self.start_cluster(options=NodeOptions(foreign_keys=foreign_keys))
+        site = Site(self.folder / "on-cluster", file, cluster)
+        assert self._run(scenario, site) == expected
+        assert [node.running for node in cluster.nodes].count(False) == 1
+        assert (site.folder / file).stat().st_size == 0
+        return expected
+
+    def _run(self, scenario: Callable[[Site], T], site: Site) -> T:
+        (site.folder / site.file).parent.mkdir(parents=True)
+        with closing(site):
+            return scenario(site)
+
+
+@pytest.fixture
+def compare(tmp_path: Path, cluster_factory: ClusterFactory) -> Comparison:
+    """Compare what a program does on a file and on a cluster that loses its leader."""
+    return Comparison(tmp_path, cluster_factory)
+
+
+@pytest.fixture(params=[False, True], ids=["without-fk", "with-fk"])
+def foreign_keys(request: pytest.FixtureRequest) -> bool:
+    """Whether the nodes are started with -fk."""
+    return bool(request.param)
