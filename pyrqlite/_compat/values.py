@@ -20,6 +20,8 @@ _TAKES_SEQUENCE_FOR_NAMES = sys.version_info < (3, 14)
 
 def adapted(placeholders: Placeholders, parameters: Any) -> Any:
     """Return the parameters after the adapters of `sqlite3`, and with None for NaN: SQLite stores NULL."""
+    if isinstance(parameters, (str, bytes)):
+        parameters = tuple(parameters)  # programs pass "5" for ("5",)
     names = placeholders.names
     if not placeholders.has_names or None in names:
         return _adapt(placeholders.arrange(parameters))

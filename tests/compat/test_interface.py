@@ -91,6 +91,14 @@ def test_the_registries_of_the_standard_module(
     assert sqlite3.register_converter is standard.register_converter
 
 
+def test_a_text_is_a_sequence_of_parameters(compare: Compare) -> None:
+    assert compare(lambda each: each.execute("SELECT ?", "5")) == (["?"], [("5",)])
+    compare(lambda each: each.execute("SELECT ?, ?", b"ab"))
+    compare(lambda each: each.execute("SELECT 1", ""))
+    compare(lambda each: each.executemany("INSERT INTO log VALUES (?)", "xyz").rowcount)
+    assert compare(lambda each: each.execute("SELECT ?", "55"))[0] == "ProgrammingError"
+
+
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="sqlite3 refuses it too")
 def test_a_sequence_for_named_placeholders(connection: sqlite3.Connection) -> None:
     assert connection.execute("SELECT :b, :a, :b", (1, 2)).fetchall() == [(1, 2, 1)]
