@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
 
 import pyrqlite
 from pyrqlite._compat.authorizer import Checks
@@ -19,8 +19,8 @@ from pyrqlite._compat.functions import Function, Functions
 from pyrqlite._compat.interrupts import Interrupts
 from pyrqlite._compat.paths import DatabaseName, open_target
 from pyrqlite._compat.standard import StandardConnection, init_connection
+from pyrqlite._compat.total_changes import TotalChanges
 from pyrqlite._compat.workspace import Copies
-from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import Parameters
@@ -103,6 +103,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         self._trace: Callable[[str], object] | None = None
         self._functions, self._copies = Functions(), Copies()
         self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
+        self._total_changes = TotalChanges()
         self._config = {**_HARMLESS}
         if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
@@ -151,12 +152,10 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     def total_changes(self) -> int:
         """How many rows this connection has inserted, updated and deleted.
 
-        Raises NotSupportedError if that is not known, as after a write whose triggers may have changed rows.
+        After a write whose count is not known, as to a virtual table, this is not an int. You can still subtract
+        and compare two values that have no such write between them. Any other use raises NotSupportedError.
         """
-        total = self.session.state.total_changes
-        if total is None:
-            raise unknown_state("total_changes")
-        return total
+        return cast(int, self._total_changes.read(self.session))
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Have a function called with each statement, before it runs."""

@@ -69,6 +69,11 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
         yield from self._watched(statement, partial(self._run_many, statement, rows, options))
         return self
 
+    def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
+        options_of_call = super()._begin(operation, options)
+        self._connection._total_changes.hide_from(self._connection.session, str(operation))
+        return options_of_call
+
     def _watched(self, statement: Statement, run: Callable[[Progress], Flow[None]]) -> Flow[None]:
         """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
         progress = Progress(self._connection._interrupts)
@@ -88,7 +93,11 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
         name = yield from used_function(connection.session, statement, connection._functions)
         if name is None and not is_hidden:
             text = as_in_file(statement, connection._path) or text
-            yield from super()._execute(text, parameters, options)
+            run = partial(super()._execute, text, parameters, options)
+            if options.get("queue", self._defaults.queue):
+                yield from run()
+            else:
+                yield from connection._total_changes.counted(connection.session, statement, run)
             return
         options_of_call = self._defaults.replace(**options)
         outcome = yield from self._locally(options_of_call, progress).execute(
