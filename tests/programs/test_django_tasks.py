@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
 import pyrqlite
 from tests.programs.conftest import PATIENCE, Program
 from tests.rqlited import wait_until
 
-pytest.importorskip("django.tasks", reason="Django has tasks since version 6")
-pytest.importorskip("django_tasks_db")
+# If the whole module were skipped, pytest would fail for lack of tests, and `make programs` with it.
+IS_OLD = sys.version_info < (3, 12)
+pytestmark = pytest.mark.skipif(IS_OLD, reason="Django 6, which has tasks, needs Python 3.12")
+if not IS_OLD:
+    pytest.importorskip("django.tasks", reason="Django has tasks since version 6")
+    pytest.importorskip("django_tasks_db")
 PROGRAM = "Django's tasks"
 ADD = """python manage.py shell --command "
 from mysite.tasks import greet
