@@ -56,7 +56,7 @@ RUN_ELSEWHERE = {
     "mlflow server ": "tests/programs",
     "celery --app tasks worker": "tests/programs",
     "python manage.py db_worker": "tests/programs",
-    "python load.py ": "tests/programs",
+    "pyrqlite run --database stars.db=": "tests/programs",
 }
 # Each block that is not shell, Python or compared output: its page, its language, and what is done with it.
 OTHER_BLOCKS = [

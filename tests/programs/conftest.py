@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import pytest
 
@@ -26,7 +26,8 @@ from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 from tests.servers import ClusterFactory
 
 PAGE = Path(__file__).parents[2] / "docs" / "programs.md"
-PATIENCE = 90.0  # seconds
+SCENARIOS = Path(__file__).parent / "scenarios"  # what the programs run
+PATIENCE = 300.0  # seconds
 T = TypeVar("T")
 
 
@@ -49,8 +50,9 @@ class Process:
 
     @property
     def output(self) -> str:
-        """What it has printed, without the greeting of `pyrqlite run`."""
-        return re.sub(r"pyrqlite: .* is redirected to .*\n", "", self.log.read_text())
+        """What it has printed, without the greeting of `pyrqlite run` and the driver's advice on its SQL."""
+        ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
+        return re.sub(ours, "", self.log.read_text())
 
     def wait_for(self, text: str, seconds: float = PATIENCE) -> None:
         """Wait until it has printed this."""
@@ -78,14 +80,12 @@ class Program:
     """One program of the page, whose files are in `folder`. `command` starts it.
 
     `url` is a node of a cluster that stays, and `leader` the one that leads; or the embedded server, and None.
-    `names` are those of the Python that belongs to no file.
     """
 
     folder: Path
     url: str
     leader: RqlitedNode | None
     command: str
-    names: dict[str, Any]
     processes: list[Process] = field(default_factory=list)
 
     def start(self, arguments: str = "", *, command: str = "") -> Process:
@@ -126,7 +126,7 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
         for step in steps(part):
             follower.follow(step)
         command, *_ = [step.text.strip() for step in steps(part) if step.language == "bash"]
-        started = Program(tmp_path, url, leader, command, follower.namespace)
+        started = Program(tmp_path, url, leader, command.replace("4001", follower.ports["4001"]))
         follower.stack.callback(started.stop)
         yield started
 
@@ -182,7 +182,9 @@ class Comparison:
         The scenario has to call `kill_leader` once. `file` is relative to the folder of the site.
         """
         expected = self._run(scenario, Site(self.folder / "on-file", file))
-        cluster = self.start_cluster(options=NodeOptions(foreign_keys=foreign_keys))
+        # With rqlite's own timeouts, since a program that starts can keep a node from the CPU.
+        options = NodeOptions(foreign_keys=foreign_keys, raft_timeout="1s")
+        cluster = self.start_cluster(options=options)
         site = Site(self.folder / "on-cluster", file, cluster)
         assert self._run(scenario, site) == expected
         assert [node.running for node in cluster.nodes].count(False) == 1

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from pyrqlite.sqlite3 import redirect
 from tests.programs.conftest import Program
 
 pytest.importorskip("langgraph.checkpoint.sqlite")
@@ -23,18 +24,21 @@ def test_agent(program: Program) -> None:
 
 
 def test_asyncio(program: Program) -> None:
-    """The connection of the page remembers what a graph has done."""
+    """A redirected file remembers what a graph has done."""
     from langgraph.checkpoint.sqlite.aio import AsyncSqliteSaver
     from langgraph.graph import StateGraph
 
+    file = str(program.folder / "agent.db")
+
     async def count() -> list[Any]:
-        async with program.names["connection"] as connection:
+        async with AsyncSqliteSaver.from_conn_string(file) as saver:
             builder = StateGraph(int)
             builder.add_node("add", lambda number: number + 1)
             builder.set_entry_point("add")
-            counter = builder.compile(checkpointer=AsyncSqliteSaver(connection))
+            counter = builder.compile(checkpointer=saver)
             thread: Any = {"configurable": {"thread_id": "1"}}
             await counter.ainvoke(1, thread)
             return [state.values async for state in counter.aget_state_history(thread)]
 
-    assert asyncio.run(count())[0] == 2
+    with redirect(file, program.url):
+        assert asyncio.run(count())[0] == 2

@@ -1,20 +1,22 @@
-"""Two processes fill a table."""
+"""The command of sqlite-utils makes a table, and two processes of its library fill it."""
 
 from __future__ import annotations
 
 import pytest
 
 import pyrqlite
-from tests.programs.conftest import Program
+from tests.programs.conftest import SCENARIOS, Program
 
 pytest.importorskip("sqlite_utils")
-PROGRAM = "sqlite-utils"
+PROGRAM = "Without a change"
 
 
 def test_rows(program: Program) -> None:
-    first = program.start(" ".join(map(str, range(10, 999, 2))))
+    program.start().finish()
+    load = f"{program.command.partition(' -- ')[0]} -- python {SCENARIOS}/load_stars.py"
+    first = program.start(" ".join(map(str, range(10, 999, 2))), command=load)
     first.wait_for("\n20\n")
-    second = program.start(" ".join(map(str, range(11, 99, 2))))
+    second = program.start(" ".join(map(str, range(11, 99, 2))), command=load)
     second.wait_for("\n21\n")
     program.lose(first)
     second.finish()

@@ -1,0 +1,62 @@
+"""The tests of aiosqlite, which come with its package. The first database of each is on a cluster."""
+
+from __future__ import annotations
+
+import unittest
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from pyrqlite.sqlite3 import redirect
+from tests.rqlited import NodeOptions, running_cluster
+from tests.servers import fresh
+
+aiosqlite = pytest.importorskip("aiosqlite")
+smoke = pytest.importorskip("aiosqlite.tests.smoke")
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.filterwarnings(
+        "ignore::pyrqlite.UncommittedWarning"
+    ),  # some close without a commit
+]
+
+# Those that cannot pass, and the error that says why.
+KNOWN = {
+    # Each node would have to call the function for the index.
+    "test_create_function_deterministic": "the server cannot call one_arg",
+    # It dumps rows that it has not committed.
+    "test_iterdump": "commit or roll back first",
+}
+
+
+@pytest.fixture(scope="module", params=[False, True], ids=["without-fk", "with-fk"])
+def url(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    binary = request.getfixturevalue("rqlited_binary")
+    options = NodeOptions(foreign_keys=request.param, raft_timeout="1s")
+    with running_cluster(binary, tmp_path_factory.mktemp("cluster"), 3, options) as cluster:
+        yield cluster.followers()[0].url
+
+
+@pytest.mark.parametrize("name", unittest.defaultTestLoader.getTestCaseNames(smoke.SmokeTest))
+def test_aiosqlite(name: str, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    case, result = smoke.SmokeTest(name), unittest.TestResult()
+    set_up, connect = case.setUp, aiosqlite.connect
+
+    def set_up_on_cluster() -> None:
+        set_up()
+        case.enterContext(redirect(case.db, url))
+
+    def connect_first(database: Any, **options: Any) -> Any:
+        monkeypatch.setattr(aiosqlite, "connect", connect)
+        return connect(case.db if database == ":memory:" else database, **options)
+
+    fresh(url)
+    monkeypatch.setattr(case, "setUp", set_up_on_cluster)
+    monkeypatch.setattr(aiosqlite, "connect", connect_first)
+    case.run(result)
+    for _, reason in result.skipped:
+        pytest.skip(reason)
+    errors = "".join(text for _, text in result.errors + result.failures)
+    assert KNOWN[name] in errors if name in KNOWN else not errors, errors

@@ -1,0 +1,77 @@
+"""Datasette shows and searches a library."""
+
+from __future__ import annotations
+
+import re
+import urllib.error
+import urllib.request
+from urllib.parse import quote
+
+import pytest
+
+from tests.programs.conftest import PATIENCE, SCENARIOS, Comparison, Site
+from tests.rqlited import free_port
+
+pytest.importorskip("datasette")
+pytestmark = pytest.mark.cluster
+
+SEARCH = "/library/book.json?_search=garden+night&_sort_desc=price&_shape=array"
+LISTS = ["/library", "/library.json"]
+# Lists leave out a count that takes 10 ms. They also tell the size of the file.
+COUNTS = r'(Many|[\d,]+) rows?|"(count|size)": \w+'
+PAGES = [
+    *LISTS,
+    "/library/book",
+    "/library/book.json?_next=100&_labels=on",
+    "/library/book.json?price__gt=20&title__contains=sea&tags__arraycontains=river",
+    "/library/book.json?_facet=genre&_facet=author&_facet_date=published&_facet_array=tags",
+    SEARCH,
+    "/library/book?_search=cafe&_facet=genre",
+    "/library/book.json?_search=win*+NOT+sea&_searchmode=raw",
+    "/library/book.json?_search_title=stone",
+    "/library/book.csv?_stream=on",
+    "/library/book/7",
+    "/library/book/7.blob?_blob_column=cover",
+    "/library/author/a1",
+    "/library/stock/3,north.json",
+    "/library/note",
+    "/library/cheap",
+    "/library.json?sql="
+    + quote("select genre, avg(price) from book where id > :n group by 1")
+    + "&n=9",
+    "/library.json?sql=" + quote("select name from sqlite_master"),
+    "/library.json?sql=" + quote("select nothing_here from book"),
+]
+SLOW = "/library.json?_timelimit=50&sql=" + quote(
+    "select count(*) from book a, book b, book c, stock"
+)
+# Its other limits are 50 and 200 ms, which a busy machine passes.
+LIMITS = ["sql_time_limit_ms", "facet_time_limit_ms", "facet_suggest_time_limit_ms"]
+
+
+def test_pages(compare: Comparison, foreign_keys: bool) -> None:
+    def scenario(site: Site) -> dict[str, tuple[int, str]]:
+        def get(page: str) -> tuple[int, str]:
+            try:
+                response = urllib.request.urlopen(f"http://{address}{page}", timeout=PATIENCE)
+            except urllib.error.HTTPError as error:
+                response = error
+            with response:
+                text = response.read().decode().replace(address, "host")
+            if page in LISTS:
+                text = re.sub(COUNTS, "", text)
+            return response.status, re.sub(r'took [\d.]+ms|"query_ms": [\d.]+', "", text)
+
+        site.run(f"python {SCENARIOS}/datasette_data.py")
+        address = f"127.0.0.1:{(port := free_port())}"
+        limits = " ".join(f"--setting {name} 30000" for name in LIMITS)
+        site.start(f"datasette library.db --port {port} {limits}").wait_for("Uvicorn running")
+        seen = {page: get(page) for page in PAGES}
+        site.kill_leader()
+        assert "stock" in get("/")[1]  # its order depends on those counts
+        return seen | {f"later {page}": get(page) for page in [*PAGES, SLOW]}
+
+    seen = compare(scenario, "library.db", foreign_keys=foreign_keys)
+    assert [seen[page][0] for page in PAGES] == [200] * (len(PAGES) - 1) + [400]
+    assert "The garden of the night" in seen[SEARCH][1]
+    assert "SQL query took too long" in seen[f"later {SLOW}"][1]

@@ -1,0 +1,26 @@
+"""Two agents of the OpenAI Agents SDK talk at once, and the next process finds their sessions."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+
+pytest.importorskip("agents")
+pytestmark = pytest.mark.cluster
+
+
+@pytest.mark.parametrize(
+    "kind", ["SQLiteSession", "AdvancedSQLiteSession", "AsyncSQLiteSession", "SQLAlchemySession"]
+)
+def test_sessions(compare: Comparison, kind: str, foreign_keys: bool) -> None:
+    def scenario(site: Site) -> list[str]:
+        command = f"python {SCENARIOS}/agent_sessions.py {kind}"
+        talk = site.start(f"{command} talk")
+        talk.wait_for("turn")
+        site.kill_leader()
+        return [talk.finish(), site.run(f"{command} remember")]
+
+    _, remembered = compare(scenario, "talks.db", foreign_keys=foreign_keys)
+    assert "rain in Zürich 5" in remembered
+    assert remembered.endswith(", 24]\n")

@@ -1,0 +1,20 @@
+"""Four threads work on the jobs in a queue of persist-queue."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+
+pytest.importorskip("persistqueue")
+pytestmark = pytest.mark.cluster
+
+
+def test_jobs(compare: Comparison, foreign_keys: bool) -> None:
+    def scenario(site: Site) -> str:
+        work = site.start(f"python {SCENARIOS}/queue_work.py")
+        work.wait_for("filled")
+        site.kill_leader()
+        return work.finish()
+
+    assert compare(scenario, "data.db", foreign_keys=foreign_keys).endswith("\n40425\n")

@@ -1,0 +1,44 @@
+"""A bank on Tortoise, whose schema aerich migrates up and down."""
+
+from __future__ import annotations
+
+import re
+import shutil
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+
+pytest.importorskip("aerich")
+pytestmark = pytest.mark.cluster
+
+SCHEMA = "SELECT type, name, sql FROM sqlite_master ORDER BY name"
+
+
+def test_bank(compare: Comparison, foreign_keys: bool) -> None:
+    # Tortoise turns foreign keys on, unless its URL says otherwise.
+    env = "env DATABASE=sqlite://bank.db" + ("" if foreign_keys else "?foreign_keys=OFF")
+
+    def scenario(site: Site) -> list[str]:
+        def run(*commands: str) -> list[str]:
+            return [re.sub(r"_\d{14}", "", site.run(f"{env} {each}")) for each in commands]
+
+        shutil.copytree(SCENARIOS / "tortoise", site.folder, dirs_exist_ok=True)
+        run(
+            "aerich init -t models.CONFIG"
+        )  # it opens no database, and `pyrqlite run` warns of that
+        said = run("aerich init-db", "python work.py fill")
+        transfers = site.start(f"{env} python work.py transfers")
+        transfers.wait_for("moved")
+        site.kill_leader()
+        said.append(transfers.finish())
+        (site.folder / "version").touch()
+        said += run("aerich migrate --name labels", "aerich upgrade", "python work.py label")
+        said += [site.query(SCHEMA), *run("aerich downgrade --yes", "aerich heads")]
+        (site.folder / "version").unlink()
+        return [*said, site.query(SCHEMA), *run("python work.py report")]
+
+    *_, upgraded, _, _, downgraded, report = compare(scenario, "bank.db", foreign_keys=foreign_keys)
+    assert "city" in upgraded
+    assert "city" not in downgraded
+    assert report.endswith(" 7\n" if foreign_keys else " 9\n")  # the accounts of a deleted customer
