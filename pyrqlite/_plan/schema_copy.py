@@ -86,8 +86,8 @@ class SchemaCopy:
         return len(self._stand_ins)
 
 
-def copy_schema(schema: Schema, encoding: str = "UTF-8", cached_statements: int = 0) -> SchemaCopy:
-    """Return a database with the schema's objects and no rows. It lacks the triggers of tracked tables."""
+def empty_copy(encoding: str, cached_statements: int = 0) -> SchemaCopy:
+    """Return a database without objects, which reads SQL as the server does."""
     import apsw
 
     # An authorizer is only asked when a statement is compiled, so by default none comes from a cache.
@@ -98,8 +98,13 @@ def copy_schema(schema: Schema, encoding: str = "UTF-8", cached_statements: int 
     connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
     connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 1)
     connection.execute(f"PRAGMA encoding = {quote_text(encoding)}")
-    connection.pragma("foreign_keys", schema.enforces_foreign_keys)
-    copy = SchemaCopy(connection)
+    return SchemaCopy(connection)
+
+
+def copy_schema(schema: Schema, encoding: str = "UTF-8", cached_statements: int = 0) -> SchemaCopy:
+    """Return a database with the schema's objects and no rows. It lacks the triggers of tracked tables."""
+    copy = empty_copy(encoding, cached_statements)
+    copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
     objects = [SchemaObject(*row) for row in json.loads(schema.answers[0])]
     for each in sorted(objects, key=lambda each: each.kind != "table"):
         if (

@@ -20,7 +20,7 @@ class DryRunCost:
 
     def __init__(self) -> None:
         self.rows = 0  # so many could have been fetched instead
-        self._count = 0
+        self.count = 0
         self._cause = ""  # of the next dry run
         self._first_writes: dict[str, str] = {}  # for each table, the cause that has made it stale
 
@@ -40,10 +40,10 @@ class DryRunCost:
     def add(self, writes: Sequence[Write]) -> None:
         """Count a dry run that is about to repeat these writes."""
         self.rows += _COST_OF_REQUEST + sum(_COST_OF_WRITE + write.rowcount for write in writes)
-        self._count += 1
-        if self._count == _MOST_DRY_RUNS:
+        self.count += 1
+        if self.count == _MOST_DRY_RUNS:
             warn(
-                f"this transaction gets slower with each statement: it has needed {self._count} dry runs, and "
+                f"this transaction gets slower with each statement: it has needed {self.count} dry runs, and "
                 f"each sends all its earlier writes again. {self._cause}. Commit more often, or use executemany "
                 "or a pipeline",
                 PerformanceWarning,

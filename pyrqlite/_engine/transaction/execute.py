@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pyrqlite._engine.foreign_keys import turn_keys_off
-from pyrqlite._engine.prepare import Rows, prepare
+from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import (
     current_schema,
     expected_definitions,
@@ -13,6 +13,7 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import refuse_sequence_read
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
+from pyrqlite._engine.transaction.reflection import OBJECTS, can_reflect
 from pyrqlite._engine.transaction.rowids import count_up_rowid
 from pyrqlite._engine.transaction.transaction import Status, Transaction
 from pyrqlite._engine.transaction.write import is_deferrable, write_in
@@ -21,7 +22,7 @@ from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import ignores_schema
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     DatabaseError,
@@ -95,6 +96,8 @@ def _execute(
         prepared = prepare(session, plan(statement, schema), rows, options, constant=True)
         refuse_sequence_read(transaction, prepared.completed)
         transaction.history.provisional.check(prepared.completed, rows)
+        if outcome := (yield from _reflect(session, transaction, prepared, options)):
+            return outcome
         show = read_plain_in if is_plain else read_in
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
@@ -115,6 +118,20 @@ def _execute(
         _infer_state(transaction, write, len(rows), outcome)
     _note_told(transaction, earlier_writes, outcome)
     return outcome
+
+
+def _reflect(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome | None]:
+    """Answer a question about the schema from a copy; None if the server has to."""
+    history, capabilities = transaction.history, session.database.capabilities
+    if options.batch_rows or not can_reflect(history, transaction.dry_runs, prepared, capabilities):
+        return None
+    if not transaction.reflection.is_current(history):
+        query = prepare(session, plan(parse(OBJECTS), prepared.schema), [()], options)
+        objects = yield from read_in(session, transaction, query, options)
+        transaction.reflection.load(history, objects.rows, capabilities.encoding)
+    return transaction.reflection.answer(prepared)
 
 
 def _check_columns(

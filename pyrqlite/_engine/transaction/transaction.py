@@ -24,6 +24,7 @@ from pyrqlite._engine.transaction.lock_queue import named_lock
 from pyrqlite._engine.transaction.locks import Lock
 from pyrqlite._engine.transaction.migration import Migration
 from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.reflection import Reflection
 from pyrqlite._engine.transaction.steps import Write, conflict
 from pyrqlite._engine.transaction.versions import LONGEST_HOLD_SECONDS
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
@@ -79,6 +80,7 @@ class Transaction:
         self._earlier_schema: Schema | None = None
         self._added_names: set[str] = set()
         self.dry_runs = DryRunCost()
+        self.reflection = Reflection()
         # From its first `migration` block on.
         self.migration: Migration | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
