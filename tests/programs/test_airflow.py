@@ -1,0 +1,105 @@
+"""Airflow runs two DAGs, and then migrates their data down to version 2.7 and up again."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.rqlited import free_port, wait_until
+from tests.servers import ClusterFactory
+
+pytestmark = [
+    pytest.mark.cluster,
+    # To import it would write a configuration into the home folder.
+    pytest.mark.skipif(find_spec("airflow") is None, reason="Airflow is not installed"),
+]
+FILE = "airflow.db"
+SECONDS = 1200
+RUNS = "SELECT dag_id, run_type, state FROM dag_run ORDER BY 1"
+RESULTS = [
+    RUNS,
+    "SELECT dag_id, task_id, map_index, try_number, state FROM task_instance ORDER BY 1, 2, 3",
+    "SELECT task_id, map_index, key, value FROM xcom ORDER BY 1, 2, 3",
+    "SELECT dag_id, is_paused FROM dag ORDER BY 1",
+    "SELECT key FROM variable",
+    "SELECT * FROM alembic_version",
+    # Its downgrade leaves orphans, also in a file.
+    'SELECT "table", parent FROM pragma_foreign_key_check ORDER BY 1, 2',
+]
+SCHEMA = "SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL ORDER BY 1, 2"
+
+
+def command(site: Site) -> str:
+    port = free_port()
+    settings = {
+        # Its scheduler ends if it waits longer for a lock. The default is five seconds.
+        "DATABASE__SQL_ALCHEMY_CONN": f"sqlite:///{site.folder / FILE}?timeout=120",
+        "CORE__LOAD_EXAMPLES": False,
+        "CORE__PARALLELISM": 2,
+        "CORE__EXECUTION_API_SERVER_URL": f"http://127.0.0.1:{port}/execution/",
+        "API__HOST": "127.0.0.1",
+        "API__PORT": port,
+        "DAG_PROCESSOR__REFRESH_INTERVAL": 5,
+        # On a busy machine the first answer of its server takes minutes.
+        "WORKERS__EXECUTION_API_TIMEOUT": SECONDS,
+        "SCHEDULER__TASK_INSTANCE_HEARTBEAT_TIMEOUT": SECONDS,
+        "LOGGING__WORKER_LOG_SERVER_PORT": free_port(),
+        "LOGGING__TRIGGER_LOG_SERVER_PORT": free_port(),
+    }
+    variables = " ".join(f"AIRFLOW__{name}={value}" for name, value in settings.items())
+    return f"env AIRFLOW_HOME={site.folder} {variables} airflow"
+
+
+def contents(site: Site) -> list[object]:
+    # The order in which Alembic writes the constraints of a table differs from run to run.
+    objects = site.query(SCHEMA).splitlines()
+    schema = [sorted(line.strip(", ") for line in each.split(r"\n")) for each in objects]
+    return [*map(site.query, RESULTS), *schema]
+
+
+def run_dags(site: Site) -> None:
+    (site.folder / "dags").mkdir()
+    (site.folder / "hold").touch()
+    standalone = site.start(f"{command(site)} standalone")
+    standalone.wait_for("Uvicorn running on http://127.0.0.1", SECONDS)  # tasks need this server
+    shutil.copy(SCENARIOS / "airflow_dags.py", site.folder / "dags")
+    wait_until((site.folder / "started").exists, what="the first task runs", seconds=SECONDS)
+    site.kill_leader()
+    (site.folder / "hold").unlink()
+    standalone.wait_for("DagRun Finished: dag_id=market", SECONDS)
+    wait_until(lambda: "running" not in site.query(RUNS), what="it has stored that")
+    standalone.kill()
+
+
+def migrate(site: Site, arguments: str, step: str) -> None:
+    if site.cluster is not None:
+        site.cluster.revive()
+    process = site.start(f"{command(site)} db {arguments}")
+    process.wait_for(step, SECONDS)
+    site.kill_leader()
+    process.finish(SECONDS)
+
+
+def test_dags_and_migrations(compare: Comparison) -> None:
+    def scenario(site: Site) -> list[list[object]]:
+        run_dags(site)
+        first = contents(site)
+        migrate(site, "downgrade --yes --to-version 2.7.0", "Standardize UUID column format")
+        old = contents(site)
+        migrate(site, "migrate", "Rename dataset as asset")
+        return [first, old, contents(site)]
+
+    first, old, new = compare(scenario, FILE, foreign_keys=True)
+    assert str(first[0]).count("'success'") == 2
+    assert "('harvest', 'store', -1, 2, 'success')" in str(first[1])
+    assert old[5] != first[5] == new[5]
+
+
+def test_it_needs_foreign_keys(tmp_path: Path, cluster_factory: ClusterFactory) -> None:
+    with closing(Site(tmp_path, FILE, cluster_factory())) as site:
+        site.start(f"{command(site)} db migrate").wait_for("start rqlited with -fk", SECONDS)

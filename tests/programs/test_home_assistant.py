@@ -1,0 +1,60 @@
+"""Home Assistant's recorder stores states, events and statistics. After a restart it stores more, and purges."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.servers import ClusterFactory
+
+pytest.importorskip("homeassistant")
+pytestmark = pytest.mark.cluster
+FILE = "home-assistant_v2.db"
+SECONDS = 600
+MIDNIGHT = int(time.time()) // 86400 * 86400
+RESULTS = [
+    """
+    SELECT states_meta.entity_id, new.state, new.last_updated_ts, shared_attrs, old.state
+    FROM states AS new JOIN states_meta USING (metadata_id) LEFT JOIN state_attributes USING (attributes_id)
+    LEFT JOIN states AS old ON old.state_id = new.old_state_id ORDER BY 1, 3
+    """,
+    """
+    SELECT time_fired_ts, shared_data FROM events JOIN event_types USING (event_type_id)
+    LEFT JOIN event_data USING (data_id) WHERE event_types.event_type = 'doorbell' ORDER BY 1
+    """,
+    "SELECT shared_attrs FROM state_attributes ORDER BY 1",
+    "SELECT closed_incorrect, end NOT NULL FROM recorder_runs",
+    "PRAGMA foreign_key_check",
+]
+
+
+def command(part: str) -> str:
+    return f"python {SCENARIOS}/home_assistant.py {part} {MIDNIGHT}"
+
+
+def test_recorder(compare: Comparison) -> None:
+    def scenario(site: Site) -> list[str]:
+        results = []
+        for part, day in (("first", 5), ("second", 39)):  # while it records, and while it purges
+            if site.cluster is not None:
+                site.cluster.revive()
+            process = site.start(command(part))
+            process.wait_for(f"recorded day {day}", SECONDS)
+            site.kill_leader()
+            results.append(process.finish(SECONDS))
+        return [*results, *map(site.query, RESULTS)]
+
+    first, second, states, events, *_ = compare(scenario, FILE, foreign_keys=True)
+    assert "sensor.room_4 has 96 states" in first
+    assert "'sum': 15.666666666666666" in first
+    assert "Vacuuming" in second
+    assert (states.count("\n"), events.count("\n")) == (400, 80)
+
+
+def test_it_needs_foreign_keys(tmp_path: Path, cluster_factory: ClusterFactory) -> None:
+    with closing(Site(tmp_path, FILE, cluster_factory())) as site:
+        site.start(command("first")).wait_for("start rqlited with -fk", SECONDS)
