@@ -50,7 +50,8 @@ def accept_setting(session: Session, statement: Statement, options: CallOptions)
     if name == "foreign_keys" and (holds or value == "0"):
         open_ = session.transaction
         is_inside = open_ is not None and (open_.is_explicit or bool(open_.history.writes))
-        if not (is_inside and session.state.foreign_keys):  # there SQLite leaves them on
+        # There SQLite leaves them as they are. If the program has not set them, it may take them for off.
+        if not is_inside or (session.state.foreign_keys is None and value == "0"):
             session.state.foreign_keys = value != "0"
         return True
     return holds

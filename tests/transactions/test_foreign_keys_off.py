@@ -231,3 +231,15 @@ def test_they_are_off_by_default_in_sqlite3() -> None:
         connection.executescript(";".join(STEPS))
         connection.execute("DROP TABLE parent")
         assert connection.execute("SELECT count(*) FROM child").fetchone() == (3,)
+
+
+@pytest.mark.parametrize("before", ["PRAGMA foreign_keys = OFF", "SELECT 1"])
+def test_they_are_not_turned_on_inside_of_a_transaction(url: str, before: str) -> None:
+    """Airflow's migrations try that. In SQLite it has no effect, so the next rebuild deletes no child."""
+    steps = [FAMILY, before, "BEGIN", "PRAGMA foreign_keys = ON", "COMMIT", *STEPS]
+    with (
+        closing(pyrqlite.connect(url, isolation_level=None)) as ours,
+        closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle,
+    ):
+        for sql in [*steps, "SELECT * FROM child"]:
+            assert answer(ours, sql) == answer(oracle, sql), sql
