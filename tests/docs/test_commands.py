@@ -43,7 +43,7 @@ NOT_RUN = {
 RUN_ELSEWHERE = {
     "pyrqlite cluster": "tests/integration/test_local_cluster.py",
     "python examples/demo.py": "tests/integration/test_installation.py",
-    "pyrqlite run --database app.db=http://node1": "tests/compat/test_redirect.py",
+    "pyrqlite run --database ~/airflow/airflow.db=http://node1": "tests/compat/test_redirect.py",
     "harlequin ": "test_harlequin",
     "curl -X DELETE http://host1": "test_repair",
     "curl -X POST http://host1": "test_repair",
