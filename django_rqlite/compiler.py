@@ -7,7 +7,7 @@ from typing import Any
 from django.core.exceptions import FieldError
 from django.db.models import Aggregate, Case, Func, IntegerField, Value, When, Window
 from django.db.models.deletion import get_candidate_relations_to_delete
-from django.db.models.expressions import BaseExpression
+from django.db.models.expressions import BaseExpression, Col, Ref
 from django.db.models.functions import Random
 from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
@@ -33,11 +33,22 @@ class SQLCompiler(compiler.SQLCompiler):
     """Compiles queries, and the expressions of queries and of the schema."""
 
     is_for_default = False
+    # The driver draws the random values of a write, or refuses it.
+    is_write = False
+    _correlates_random = False
 
     def compile(self, node: Any) -> Any:
         """Return the SQL of an expression, and its parameters."""
         sql, params = self._compile_with_bindings(node)
-        return inline(sql, params, self._place(node)) if has_bindings(sql) else (sql, params)
+        if has_bindings(sql):
+            sql, params = inline(sql, params, self._place(node))
+        if "(WITH " in sql and not (self.is_write or self._correlates_random) and _is_random(node):
+            self._correlates_random = True
+            try:
+                return self.compile(node)
+            finally:
+                self._correlates_random = False
+        return sql, params
 
     def _compile_with_bindings(self, node: Any) -> Any:
         if isinstance(node, Func):
@@ -76,15 +87,42 @@ class SQLCompiler(compiler.SQLCompiler):
             return reverse_without_loop(_longest_text(node) + _SPARE_CHARACTERS)
         if name == "MOD" and place is not Place.QUERY and _takes_integers(node):
             return REMAINDER_OF_INTEGERS
-        return template_of(name, self.connection.server.functions, loops=place is Place.QUERY)
+        template = template_of(name, self.connection.server.functions, loops=place is Place.QUERY)
+        if name in RANDOM and self._correlates_random:
+            return self._correlated(template, node)
+        if name in AGGREGATES and "(WITH " in template and not _has_column(node):
+            return template.replace("%(expressions)s", self._correlated("%(expressions)s", node))
+        return template
+
+    def _correlated(self, template: str, node: Any) -> str:
+        """Return a template with the same value that names a column of this query.
+
+        SQLite runs a subquery only once if it names none, and lets an aggregate in it see only one row.
+        """
+        query = self.query
+        if query.model is None:  # it has one row
+            return template
+        alias = next(iter(query.alias_map), None)
+        if not query.alias_refcount.get(alias):
+            raise NotSupportedError(
+                f"Here the SQL that replaces Django's functions would compute {type(node).__name__} "
+                "once for all rows: annotate the rows with the value first"
+            )
+        field = query.get_meta().concrete_model._meta.local_concrete_fields[0]
+        column = self.compile(Col(alias, field))[0].replace("%", "%%")
+        return f"CASE WHEN {column} IS {column} THEN {template} END"
 
 
 class SQLInsertCompiler(compiler.SQLInsertCompiler, SQLCompiler):
     """Compiles INSERT."""
 
+    is_write = True
+
 
 class SQLDeleteCompiler(compiler.SQLDeleteCompiler, SQLCompiler):
     """Compiles DELETE."""
+
+    is_write = True
 
     def as_sql(self) -> Any:
         """Return the statement. Raises NotSupportedError if it relies on an ON DELETE that the server ignores."""
@@ -105,6 +143,8 @@ class SQLDeleteCompiler(compiler.SQLDeleteCompiler, SQLCompiler):
 class SQLUpdateCompiler(compiler.SQLUpdateCompiler, SQLCompiler):
     """Compiles UPDATE."""
 
+    is_write = True
+
 
 class SQLAggregateCompiler(compiler.SQLAggregateCompiler, SQLCompiler):
     """Compiles aggregates over a subquery."""
@@ -122,11 +162,26 @@ def _name(node: Any) -> str:
     return str(node.extra.get("function", node.function) or "").upper()
 
 
+def _sources(node: Any) -> list[Any]:
+    """Return the operands of an expression. Those in a subquery are not among them."""
+    return list(getattr(node, "get_source_expressions", list)())
+
+
+def _is_random(node: Any) -> bool:
+    return (isinstance(node, Func) and _name(node) in RANDOM) or any(
+        map(_is_random, _sources(node))
+    )
+
+
+def _has_column(node: Any) -> bool:
+    return isinstance(node, Col | Ref) or any(map(_has_column, _sources(node)))
+
+
 def _needs_own_query(node: Any) -> bool:
     """Return whether an expression would take the rows of a subquery, if it were in one."""
     if isinstance(node, Window | Aggregate):
         return isinstance(node, Window) or not node.contains_column_references
-    return any(map(_needs_own_query, getattr(node, "get_source_expressions", list)()))
+    return any(map(_needs_own_query, _sources(node)))
 
 
 def _field_of(node: Any) -> Any:

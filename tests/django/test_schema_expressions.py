@@ -340,3 +340,28 @@ def test_functions_of_windows_and_counts() -> None:
         sample.objects.values("note").annotate(a=f.Mod(Count("*"), 3), b=f.Sqrt(Count("*"))),
     ):
         assert list(query) == list(query.using("stock"))
+
+
+def test_each_row_gets_its_own_random_value() -> None:
+    sample = model()
+    create(sample, "default")
+    sample.objects.bulk_create(sample() for _ in range(64))
+    chance = f.Random() * 1000
+    text = f.Cast(chance, models.TextField())
+    for each in (f.Floor(chance), f.Mod(chance, 7), f.Sqrt(chance), f.Reverse(f.LPad(text, 9))):
+        assert len(set(sample.objects.values_list(each))) > 1
+    coin = f.Floor(f.Random() * 2)
+    assert 0 < sample.objects.alias(coin=coin).filter(coin=0).count() < 64
+    assert 0 < sample.objects.annotate(coin=coin)[:64].aggregate(sum=models.Sum("coin"))["sum"] < 64
+    assert sample.objects.aggregate(spread=models.StdDev(f.Random()))["spread"] > 0
+    with pytest.raises(NotSupportedError, match="annotate"):
+        sample.objects.all()[:64].aggregate(sum=models.Sum(coin))
+
+
+def test_an_aggregate_of_a_constant_sees_all_rows() -> None:
+    sample = model()
+    create(sample)
+    fill(sample)
+    for alias in BOTH:
+        spread = models.Variance(Value(3), sample=True)
+        assert sample.objects.using(alias).aggregate(spread=spread) == {"spread": 0}
