@@ -6,7 +6,9 @@ database share it, and it looks only at those that it has seen before. So a shor
 
 from __future__ import annotations
 
+import gc
 import threading
+import time
 from dataclasses import replace
 
 from pyrqlite._cluster.send import logger
@@ -16,13 +18,14 @@ from pyrqlite._engine.transaction.locks import answer_challenges, release_locks
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import Error
 from pyrqlite.options import Options
 
 # Several rounds fit into the time that a waiter gives a challenge.
 _ROUND_SECONDS = 0.5
 _IDLE_SECONDS = 30.0
 _TIMEOUT_SECONDS = 10.0
+# The part of its time that the process may spend on the keeper's garbage collections.
+_COLLECTION_PART = 0.01
 
 
 def start_keeper(session: Session) -> None:
@@ -44,23 +47,44 @@ def _keep(database: Database, options: Options) -> None:
     options = replace(options, timeout=_TIMEOUT_SECONDS)
     session = Session(database, database.cluster, options, ConnectionState(), Mode())
     known: set[str] = set()
+    awaited: set[str] = set()
+    next_collection = 0.0
     while not (queue.closed.wait(_ROUND_SECONDS) or queue.retire_keeper(_IDLE_SECONDS)):
         before, known = known, queue.holders() | queue.abandoned
+        awaited_before, awaited = awaited, queue.awaited()
         if not (old := before & known):
             continue
         try:
-            run(keep_locks(session, old), database.cluster.open_transport().send)
-        except Error as error:
+            is_challenged = run(keep_locks(session, old), database.cluster.open_transport().send)
+        except Exception as error:  # nobody would start another thread
             logger.debug("the locks were not kept in this round: %s", error)
+            continue
+        if (is_challenged or awaited & awaited_before) and time.monotonic() > next_collection:
+            next_collection = _collect_garbage()
 
 
-def keep_locks(session: Session, holders: set[str]) -> Flow[None]:
-    """Answer for those of these holders that live, and delete the tickets of the others."""
+def _collect_garbage() -> float:
+    """End the connections that only a reference cycle keeps, and return when to do that again, by monotonic().
+
+    The traceback of an error makes such a cycle. A process that is idle, or waits for the lock, never collects it.
+    """
+    began = time.thread_time()
+    if gc.isenabled():
+        gc.collect()
+    return time.monotonic() + (time.thread_time() - began) / _COLLECTION_PART
+
+
+def keep_locks(session: Session, holders: set[str]) -> Flow[bool]:
+    """Answer for those of these holders that live, and delete the tickets of the others.
+
+    Returns whether another process waits for one of them.
+    """
     queue = session.database.locks
     for holder in holders:
         if not queue.is_alive(holder):
             queue.abandon(holder)
-    if kept := holders & queue.kept():
-        yield from answer_challenges(session, kept)
+    kept = holders & queue.kept()
+    is_challenged = bool(kept) and (yield from answer_challenges(session, kept))
     if holders & queue.abandoned:
         yield from release_locks(session)
+    return is_challenged

@@ -7,12 +7,14 @@ of the keeper themselves, and the clock of the waiters moves only when they slee
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -245,6 +247,47 @@ def test_a_write_makes_the_lock_after_a_conflict_one_to_keep(
         connect(isolation_level="", lock_timeout=5).execute(INSERT)
 
 
+@PROCESSES
+def test_a_write_waits_if_the_lock_after_a_conflict_was_overtaken(
+    process: int, connect: Connect, clock: Clock
+) -> None:
+    idle = connect(isolation_level="", lock_timeout=5)
+    idle.session.has_conflicted = True
+    idle.execute("BEGIN")
+    idle.execute("SELECT * FROM t")
+    holder = connect(isolation_level="IMMEDIATE", max_redirects=process)
+    holder.execute(INSERT)
+    clock.each_round = lambda: keep(holder)
+    with pytest.raises(OperationalError, match="database is locked"):
+        idle.execute(INSERT)
+
+
+def test_an_old_lock_after_a_conflict_is_kept_if_nobody_has_overtaken_it(
+    connect: Connect, other: Connection, clock: Clock
+) -> None:
+    holder = connect(isolation_level="")
+    holder.session.has_conflicted = True
+    holder.execute("BEGIN")
+    holder.execute("SELECT * FROM t")
+    tickets = query(other, f"SELECT * FROM {QUEUE}")
+    [(name,)] = query(other, f"SELECT holder FROM {QUEUE}")
+    other.execute(f"INSERT INTO {QUEUE} (name, holder) VALUES ('_pyrqlite_challenge 0', ?)", [name])
+    clock.now += 2
+    holder.execute(INSERT)
+    assert query(other, f"SELECT * FROM {QUEUE}") == tickets
+
+
+def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
+    connect: Connect, clock: Clock
+) -> None:
+    holder, waiter = connect(), connect(lock_timeout=1)
+    holder.lock("report")
+    waiter.session.contended_names = lock_queue.named_lock("another")
+    waiter.execute("SELECT * FROM t")
+    with pytest.raises(OperationalError, match="database is locked"):
+        waiter.lock("report")
+
+
 def test_a_holder_that_nobody_waits_for_only_reads(one: Connection) -> None:
     one.lock("report")
     sent = counting(one)
@@ -269,3 +312,51 @@ def test_one_thread_answers_for_all_transactions(
     holder.commit()
     monkeypatch.setattr(_lock_keeper, "_IDLE_SECONDS", 0.0)
     wait_until(lambda: not keeper.is_alive(), what="the end of the thread")
+
+
+@pytest.fixture
+def fast_keeper(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Let real threads keep the locks, and end them after the test. No waiter overtakes."""
+    monkeypatch.setattr("pyrqlite._connection_base.start_keeper", _lock_keeper.start_keeper)
+    monkeypatch.setattr(_lock_keeper, "_ROUND_SECONDS", 0.01)
+    monkeypatch.setattr(locks._LockTimer, "is_unanswered", lambda *_: False)
+    monkeypatch.setattr(locks, "_CHALLENGE_PART", 0.01)
+    before = set(threading.enumerate())
+    yield
+    monkeypatch.setattr(_lock_keeper, "_IDLE_SECONDS", 0.0)
+    keepers = [each for each in {*threading.enumerate()} - before if "locks" in each.name]
+    wait_until(lambda: not any(each.is_alive() for each in keepers), what="the end of the threads")
+
+
+@pytest.mark.usefixtures("fast_keeper")
+@PROCESSES
+def test_a_connection_in_a_reference_cycle_loses_its_lock(
+    process: int, server: RunningServer, connect: Connect
+) -> None:
+    waiter = connect(lock_timeout=30, max_redirects=process)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(0)  # as in a process that is idle
+    try:
+        cycle: list[Any] = [pyrqlite.connect(server.url)]
+        cycle[0].lock("report")
+        cycle.append(cycle)
+        del cycle
+        waiter.lock("report")
+    finally:
+        gc.set_threshold(*thresholds)
+    waiter.commit()
+
+
+@pytest.mark.usefixtures("fast_keeper")
+def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    rounds: list[object] = []
+
+    def fail(*arguments: object) -> None:
+        rounds.append(arguments)
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(_lock_keeper, "keep_locks", fail)
+    holder = connect()
+    holder.lock("report")
+    wait_until(lambda: len(rounds) > 1, what="another round")
+    holder.commit()

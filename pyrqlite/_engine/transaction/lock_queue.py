@@ -163,11 +163,12 @@ class LocalQueue:
                 self._wakeups[holder] = wakeup
         return wakeup
 
-    def keep(self, holder: str, names: frozenset[str]) -> None:
-        """Let nobody overtake a living holder, if it has one of these names."""
+    def keep(self, holder: str, names: frozenset[str]) -> bool:
+        """Let nobody overtake a living holder if it has one of these names, and return whether it has."""
         with self._lock:
             if not names.isdisjoint(self._waiting.get(holder, ())):
                 self._kept.add(holder)
+            return holder in self._kept
 
     def kept(self) -> set[str]:
         """Return the holders that nobody may overtake while they live."""
@@ -178,6 +179,12 @@ class LocalQueue:
         """Return all that have a lock or wait for one."""
         with self._lock:
             return {*self._waiting}
+
+    def awaited(self) -> set[str]:
+        """Return the holders for which another one of this process waits, and which wait for none of them."""
+        with self._lock:
+            firsts = filter(None, map(self.first_before, self._wakeups))
+            return {*firsts} - self._wakeups.keys()
 
     def is_alive(self, holder: str) -> bool:
         """Return whether the connection of a holder can still end its transaction; True if it has left."""

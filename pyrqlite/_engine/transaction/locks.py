@@ -123,6 +123,8 @@ class Lock:
         # The name on its tickets; None unless it is held or waited for.
         self.holder: str | None = None
         self._process = 0
+        # Since when it is held, by monotonic(), if it is optional.
+        self._optional_since: float | None = None
         # It has made all other writers wait, also those that ask for no lock.
         self.has_hold = False
 
@@ -141,8 +143,8 @@ class Lock:
         one could lead to a deadlock.
         """
         session, queue = self._session, self._session.database.locks
-        if self.holder is not None and not is_optional:
-            queue.keep(self.holder, names)
+        if not is_optional:
+            yield from self._keep_optional(names)
         if self.holder is not None or not names:
             return
         holder = self.holder = lock_queue.new_holder()
@@ -164,6 +166,33 @@ class Lock:
             raise
         if not is_first:
             yield from self.release()
+        elif is_optional:
+            self._optional_since = time.monotonic()
+
+    def _keep_optional(self, names: frozenset[str]) -> Flow[None]:
+        """Keep an optional lock from now on if it has one of these names. If it was overtaken, give it up."""
+        holder, since, queue = self.holder, self._optional_since, self._session.database.locks
+        if holder is None or since is None:
+            return
+        if queue.keep(holder, names):
+            self._optional_since = None
+        is_held = holder in queue.holders()
+        if (
+            is_held
+            and self._optional_since is None
+            and time.monotonic() - since > _LOCK_SECONDS * _STALL_PART
+        ):
+            items = lock_queue.answer([holder]), lock_queue.count_tickets(holder)
+            is_held = False
+            with suppress(ProgrammingError):  # a restore has taken the table
+                is_held = bool((yield from _send(self._session, *items))[1].check().values[0][0])
+        if not is_held:
+            self._abandon_tickets()
+
+    def abandon_optional(self) -> None:
+        """Give the lock up if the program has not asked for it, so that `acquire` takes another one."""
+        if self._optional_since is not None:
+            self._abandon_tickets()
 
     def _wait_in_process(self, holder: str, wakeup: Future[None], timer: _LockTimer) -> Flow[bool]:
         queue = self._session.database.locks
@@ -217,10 +246,13 @@ class Lock:
         """Give the lock up without a request. The next `release_locks` deletes its tickets."""
         if self.has_hold:
             self.has_hold, self._session.has_abandoned_hold = False, True
+        self._abandon_tickets()
+
+    def _abandon_tickets(self) -> None:
         # The tickets that a forked process knows of are those of its parent.
         if self.holder is not None and self._process == os.getpid():
             self._session.database.locks.abandon(self.holder)
-        self.holder = None
+        self.holder = self._optional_since = None
 
     def leave_queue(self) -> None:
         """Let the next transaction of this process go on. The caller sees to the tickets."""
@@ -300,11 +332,16 @@ def release_locks(session: Session) -> Flow[None]:
         abandoned |= holders  # the next transaction tries again; others overtake them meanwhile
 
 
-def answer_challenges(session: Session, holders: Set[str]) -> Flow[None]:
-    """Tell the waiters of other processes that these holders live. If nobody has asked, this only reads."""
+def answer_challenges(session: Session, holders: Set[str]) -> Flow[bool]:
+    """Tell the waiters of other processes that these holders live, and return whether one has asked.
+
+    If nobody has, this only reads.
+    """
     # As a READ it might have to show this process's writes, and so wait behind a slow one.
     query, timeout = [lock_queue.challenged()], session.options.timeout
     found = yield from send_statements(session, QUERY, query, timeout, RequestKind.ADMIN)
     with suppress(ProgrammingError):  # without the table there are no challenges
         if asked := holders & {row[0] for row in found.results[0].check().values}:
             yield from _send(session, lock_queue.answer(asked))
+            return True
+    return False

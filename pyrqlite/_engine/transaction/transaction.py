@@ -340,6 +340,7 @@ class Transaction:
     def lock_name(self, name: str) -> Flow[None]:
         """Wait for a lock that the program has named."""
         self.is_explicit = True  # else a block would replace the transaction, and lose the lock
+        self.lock.abandon_optional()  # no commit validates what the name stands for
         yield from self.lock.acquire(named_lock(name))
 
     def begin_migration(self) -> None:
