@@ -120,7 +120,7 @@ class LocalCluster:
 
     Without a `directory` the data is removed at the end. The nodes use `port` and the ports after it, two for each.
     If neither is given, the ports are free ones; nodes with data need the ports that they had. `flags` are more
-    options of rqlited, such as `-fk`.
+    options of rqlited, such as `-fk`. Nodes with data cannot gain or lose `-fk` or `-extensions-path`.
     """
 
     def __init__(
@@ -138,6 +138,7 @@ class LocalCluster:
         self._is_temporary = directory is None
         self._directory = Path(directory or tempfile.mkdtemp(prefix="rqlite-"))
         first = port or (_free_ports(2 * size) if directory is None else 4001)
+        self._flags = flags
         self._ports = range(first, first + 2 * size)
         self.nodes = [
             LocalNode(program, self._directory, number + 1, first + 2 * number, flags)
@@ -161,6 +162,7 @@ class LocalCluster:
                 )
         first, *others = self.nodes
         is_new = not first.has_data
+        self._check_flags(is_new)
         first.start()
         if is_new:  # else it needs the others to have a leader
             self._wait(lambda: self.leader is not None)
@@ -168,6 +170,21 @@ class LocalCluster:
             node.start(join=first.raft_address if is_new else None)
         for node in self.nodes:
             self._wait(lambda node=node: _is_ready(node))  # type: ignore[misc]
+
+    def _check_flags(self, is_new: bool) -> None:
+        """Refuse flags that give old writes another effect: a node applies its log again when it starts."""
+        names = {f"-{flag.lstrip('-').partition('=')[0]}" for flag in self._flags}
+        given = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
+        file = self._directory / "flags"
+        if is_new or not file.exists():
+            self._directory.mkdir(parents=True, exist_ok=True)
+            file.write_text(given)
+        elif (had := file.read_text()) != given:
+            raise OperationalError(
+                f"the data in {self._directory} was written with {had or 'neither -fk nor -extensions-path'}, "
+                "and other flags may lose it: start with the same ones. To change them, run `pyrqlite export`, "
+                "and `pyrqlite load` into a cluster with another directory"
+            )
 
     def stop(self) -> None:
         """End all processes, and remove the data if it is temporary."""

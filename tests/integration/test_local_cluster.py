@@ -31,6 +31,19 @@ def test_loses_its_leader_and_no_data(rqlite_cluster: LocalCluster) -> None:
 
 
 @pytest.mark.cluster
+@pytest.mark.parametrize("flags", [[], ["-fk", "-extensions-path=vec0.so"]])
+def test_refuses_flags_that_change_what_its_log_does(flags: list[str], tmp_path: Path) -> None:
+    port = _free_ports(2)
+    with LocalCluster(1, tmp_path, port, ["-fk"]):
+        pass
+    with (
+        pytest.raises(pyrqlite.OperationalError, match="written with -fk,"),
+        LocalCluster(1, tmp_path, port, flags),
+    ):
+        pass
+
+
+@pytest.mark.cluster
 def test_keeps_its_data(tmp_path: Path) -> None:
     port = _free_ports(6)
     for _ in range(2):
