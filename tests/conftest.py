@@ -118,6 +118,8 @@ def no_lock_keeper(request: pytest.FixtureRequest) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         if not request.node.get_closest_marker("slow"):
             patch.setattr("pyrqlite._connection_base.start_keeper", lambda _: None)
+            for database in _databases.values():  # a connection that was left open keeps its thread
+                database.locks.retire_keeper(None)
         yield
 
 
