@@ -13,8 +13,9 @@ from pyrqlite._engine.session import Session
 from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._plan.determinism.freeze import unknown_state
+from pyrqlite._plan.overrides import operations_in
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import Error, SerializationError
 
@@ -64,7 +65,8 @@ class TotalChanges:
 
     def hide_from(self, session: Session, sql: str) -> None:
         """Keep a count that has a gap from the SQL function `total_changes()`."""
-        if self._gap is not None and "total_changes" in sql.lower():
+        trees = () if self._gap is None else (parse(text).tree for text in split(sql))
+        if any("total_changes" in operations_in(each) for each in trees):
             session.state.total_changes = None
 
     def counted(
@@ -83,9 +85,8 @@ class TotalChanges:
                 session.state = replace(before)
                 retries.failed(error)
             except Error:
-                session.state.changes = session.state.total_changes = (
-                    None  # if the commit has failed
-                )
+                # The statement has counted its rows, but the commit may have failed.
+                session.state.changes = session.state.total_changes = None
                 yield from release_locks(session)
                 raise
 
