@@ -137,7 +137,8 @@ class TestOneNode:
         )
         assert ready
         assert ready.checks == ("[+]a", "[+]b")
-        not_ready = Reply(503, b"[+]node ok\n[+]leader does not exist")
+        of_rqlite = {"x-rqlite-version": "v10.2.7"}  # without it, a 503 is that of a gateway
+        not_ready = Reply(503, b"[+]node ok\n[+]leader does not exist", of_rqlite)
         found = play(_operations.ready, session(), None, False, 1, None, replies=[not_ready])
         assert not found
         assert found.checks[1] == "[+]leader does not exist"
