@@ -55,6 +55,7 @@ class Footprints:
         with_lock(self)
         self._tables, self._views, self._triggers = schema.tables, schema.views, schema.triggers
         self._enforces_foreign_keys = schema.enforces_foreign_keys
+        self._tracked = schema.tracked
         self._copy = copy_schema(schema)
         # The server may have them off. Then the footprint is too large, never too small.
         self._copy.connection.pragma("recursive_triggers", True)
@@ -78,6 +79,8 @@ class Footprints:
         read = {each.table for each in actions if each.verb == "READ"}
         read |= self._unreported(statement.tree, written)
         read |= {source for name in read for source in self._sources(name)}
+        if isinstance(statement.tree, tree.Query):
+            read |= {writer for name in read for writer in self._tracked_writers(name)}
         # SQLite reports an UPDATE once for each column.
         updated = sorted(each.column for each in writes if each.verb == "UPDATE")
         write_count = sum(each.verb != "UPDATE" for each in writes) + bool(updated)
@@ -177,6 +180,16 @@ class Footprints:
         if table is not None and table.kind == "shadow":
             return [name.rpartition("_")[0]]
         return []
+
+    def _tracked_writers(self, name: str) -> list[str]:
+        """Return the tracked tables whose triggers write a virtual table, which cannot be tracked itself."""
+        if name not in self._tables or self._tables[name].kind != "virtual":
+            return []
+        return [
+            table
+            for table in self._tracked
+            if any(name in trigger.writes for trigger in self._triggers.get(table, ()))
+        ]
 
 
 def hides_reads(node: tree.Node) -> bool:

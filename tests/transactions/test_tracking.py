@@ -134,3 +134,19 @@ def test_triggers_that_lack_a_region_are_replaced(
     outsider("DELETE FROM t")
     with pytest.raises(SerializationError):
         one.commit()
+
+
+def test_a_search_index_follows_its_tracked_table(
+    one: Connection, other: Connection, outsider: Execute
+) -> None:
+    """A virtual table takes no triggers, so it cannot be tracked itself."""
+    other.executescript("""
+        CREATE VIRTUAL TABLE search USING fts5(b);
+        CREATE TRIGGER indexed AFTER INSERT ON t BEGIN INSERT INTO search VALUES (new.b); END;
+    """)
+    other.admin.track("t")
+    one.execute("BEGIN")
+    assert query(one, "SELECT count(*) FROM search('word')") == [(0,)]
+    outsider("INSERT INTO t VALUES (1, 1, 'word')")
+    with pytest.raises(SerializationError):
+        query(one, "SELECT count(*) FROM t")
