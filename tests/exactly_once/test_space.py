@@ -47,7 +47,9 @@ class Counter:
         self.run("INSERT INTO t VALUES (0)")
 
     def run(self, sql: str, url: str | None = None) -> Any:
-        with closing(pyrqlite.connect(url or self.url, autocommit=True, exactly_once=True)) as db:
+        # With the default options it would share its keys with a connection that another test has dropped.
+        url = url or f"{self.url}?connect_timeout=7"
+        with closing(pyrqlite.connect(url, autocommit=True, exactly_once=True)) as db:
             cursor = db.execute(sql)
             return cursor.description and cursor.fetchone()[0]
 
@@ -93,7 +95,7 @@ def test_one_row_for_all_writes_of_a_thread(counter: Counter) -> None:
 
 def test_one_row_for_each_thread(counter: Counter) -> None:
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(counter.add, [counter.url] * 100))
+        list(pool.map(counter.add, [None] * 100))
     assert counter.value() == 100
     assert counter.keys() <= 8
 
