@@ -71,7 +71,9 @@ class Oracle:
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         self.db.deserialize("main", state)
-        rowid, changes = functions
+        self._set_functions(*functions)
+
+    def _set_functions(self, rowid: int, changes: int) -> None:
         self.db.execute("INSERT INTO changed SELECT 0 FROM json_each(?)", (str([0] * changes),))
         self.db.set_last_insert_rowid(rowid)
 
@@ -81,8 +83,10 @@ class Oracle:
         try:
             if not self.db.in_transaction and self._begins(step):
                 if self.mode == "sqlite3" and step.call == "execute":
-                    # `sqlite3` prepares a statement before it begins.
+                    # `sqlite3` prepares a statement before it begins. Unlike that, EXPLAIN resets changes().
+                    functions = self.functions
                     list(self.db.execute(f"EXPLAIN QUERY PLAN {step.sql}", step.parameters))
+                    self._set_functions(*functions)
                 self.db.execute("BEGIN")
             if step.keys:
                 self.highest_key = self._highest_key(step.keys.table)

@@ -64,6 +64,12 @@ def test_trigger_refuses_a_pipeline_that_is_replayed(checker: Checker) -> None:
     assert checker.difference(program) is None
 
 
+def test_changes_outlives_a_commit_like_that_of_sqlite3(checker: Checker) -> None:
+    insert = Step(0, "execute", "INSERT INTO t VALUES (changes())")
+    steps = (insert, Step(0, "commit")) * 2
+    assert checker.difference(Program(("CREATE TABLE t (n)",), steps, ("sqlite3",))) is None
+
+
 def test_returning_all_columns_after_outside_ddl(checker: Checker) -> None:
     steps = (
         Step(0, "execute", "INSERT INTO t VALUES (1)"),

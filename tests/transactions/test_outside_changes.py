@@ -141,6 +141,23 @@ def test_a_restore_ends_a_transaction(
     assert query(other, "SELECT a FROM t") == [(100,)]
 
 
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_a_row_is_not_seen_before_and_after_a_restore(
+    is_explicit: bool, one: Connection, other: Connection, shell: PlainClient, tmp_path: Path
+) -> None:
+    other.execute("INSERT INTO t VALUES (1, 100, '')")
+    other.admin.backup(tmp_path / "backup")
+    other.execute("UPDATE t SET a = 50")
+    if is_explicit:
+        one.execute("BEGIN")
+    assert query(one, "SELECT a FROM t WHERE id = 1") == [(50,)]
+    assert "error" not in shell.send("POST", "/db/load", (tmp_path / "backup").read_bytes()).text
+    if not is_explicit:
+        assert query(one, "SELECT a FROM t WHERE id = 1") == [(100,)]
+    with pytest.raises(SerializationError):
+        one.execute("SELECT a FROM t WHERE id = 1" if is_explicit else "COMMIT")
+
+
 def test_a_failed_load_keeps_the_drivers_tables(other: Connection, tmp_path: Path) -> None:
     other.admin.track("t")
     other.admin.backup(tmp_path / "dump.sql", fmt="sql")

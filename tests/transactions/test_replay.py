@@ -226,6 +226,18 @@ def test_a_block_after_a_read_shows_one_state(one: Connection, other: Connection
         pytest.fail(f"it has seen {query(one, BALANCE, 2)}")
 
 
+def test_a_key_that_was_taken_is_not_free_in_a_dry_run(one: Connection, other: Connection) -> None:
+    other.execute("CREATE TABLE tag (name TEXT PRIMARY KEY)")
+    other.execute("INSERT INTO tag VALUES ('a')")
+    one.execute("BEGIN")
+    with pytest.raises(IntegrityError):
+        one.execute("INSERT INTO tag VALUES ('a')")
+    other.execute("CREATE TABLE new (x)")  # the workspace has an old schema now
+    other.execute("DELETE FROM tag")
+    with pytest.raises(SerializationError):
+        one.execute("INSERT INTO tag VALUES ('a')")
+
+
 def test_a_migration_is_replayed_once(one: Connection) -> None:
     for number in range(10):
         one.execute(f"CREATE TABLE new{number} (id INTEGER PRIMARY KEY, n)")

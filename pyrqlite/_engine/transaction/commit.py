@@ -266,7 +266,10 @@ def _outdated(session: Session, history: History) -> Flow[list[Observation]]:
     observed = history.observed()
     if not observed:
         return []
-    answer = yield from send_query(session, [versions.newer_names(observed)], "linearizable")
+    last_read = max((each.time for each in history.observations), default=0)
+    answer = yield from send_query(
+        session, [versions.newer_names(observed, last_read)], "linearizable"
+    )
     newer = [row[0] for row in answer.results[0].check().values]
     if SCHEMA in newer:
         yield from _validate_plans(session, history)

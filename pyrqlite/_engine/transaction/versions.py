@@ -113,7 +113,7 @@ _NEWER = one_line(f"""
     SELECT name FROM temp.json_each(?1) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value
     -- A restore has put the clock back, and no write has noted that yet.
     UNION SELECT column1 FROM (VALUES ('{EVERYTHING}'), ('{SCHEMA}'))
-    WHERE coalesce(({TIME}), 0) < (SELECT max(value) FROM temp.json_each(?1))
+    WHERE coalesce(({TIME}), 0) < ?2
 """)
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
@@ -251,9 +251,12 @@ def is_latest(now: int) -> Item:
     return item(f"UPDATE {VERSIONS} SET n = n WHERE name = '{_CLOCK_NAME}' AND n = ?", [now])
 
 
-def newer_names(observed: Mapping[Region, int]) -> Item:
-    """Return the query for the regions in `observed` that have a newer version."""
-    return [_NEWER, _json_object(observed)]
+def newer_names(observed: Mapping[Region, int], last_read: int = 0) -> Item:
+    """Return the query for the regions in `observed` that have a newer version.
+
+    All have one if the clock is behind `last_read`. `observed` has only the earliest time of each region.
+    """
+    return [_NEWER, _json_object(observed), max(last_read, *observed.values())]
 
 
 def changed_regions(time: int, regions: Sequence[Region]) -> Item:
