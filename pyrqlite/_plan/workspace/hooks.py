@@ -46,6 +46,7 @@ class _Lookup(NamedTuple):
 
     hook: Hook
     columns: Sequence[str]
+    other_causes: Sequence[str] = ()  # an UPDATE of these columns needs it too
 
 
 class Hooks:
@@ -87,16 +88,16 @@ class Hooks:
             yield "AFTER INSERT", f"{call} WHERE new.{rowid} < {FIRST_NEW_ROWID}"
         unique, parents = [*self.duplicates(layout)], [*self.parents(table)]
         related = [*parents, *self.children(table)]
-        for hook, columns in (*unique, *parents):
+        for hook, columns, other_causes in (*unique, *parents):
             call = self._call(hook, (_new_value(table, column) for column in columns))
-            yield _before_update(table, columns), call
+            yield _before_update(table, [*columns, *other_causes]), call
             if table.rowid_column in map(table.column, columns) and table.rowid_column:
                 # SQLite shows -1 for a key that it has not made yet.
                 key = quote_name(table.rowid_column.name)
                 call = f"iif(new.{key} = -1, {AUTOMATIC_KEY}({name}), {call})"
             yield "BEFORE INSERT", call
         # Without its old parent, SQLite would take a deleted child for one violation less.
-        for hook, columns in related:
+        for hook, columns, _ in related:
             call = self._call(hook, (f"old.{quote_name(column)}" for column in columns))
             yield "BEFORE DELETE", call
             yield _before_update(table, columns), call
@@ -113,7 +114,7 @@ class Hooks:
         """REPLACE deletes the rows in its way without firing triggers, but with their foreign keys."""
         if not has_only_keys:
             return f"{_refusal('it replaces rows that have foreign keys')} WHERE {MAY_REPLACE}()"
-        calls = (self._call(hook, map(quote_name, columns)) for hook, columns in related)
+        calls = (self._call(hook, map(quote_name, columns)) for hook, columns, _ in related)
         keys = (
             " AND ".join(f"{name} = new.{name}" for name in map(quote_name, key))
             for key in layout.keys
@@ -135,7 +136,16 @@ class Hooks:
             if not key.is_deferred:
                 parent = self._layout(key.parent)
                 scan = _scan_by(parent, _parent_columns(key, parent.table))
-                yield _Lookup(Hook([scan], is_check=True), key.columns)
+                # If an UPDATE changes any key, SQLite looks for a parent in the same table too.
+                others = self._key_columns(child) if key.parent == fold(child.name) else ()
+                yield _Lookup(Hook([scan], is_check=True), key.columns, others)
+
+    def _key_columns(self, table: Table) -> list[str]:
+        """Return the columns of a table's foreign keys, and those that foreign keys refer to."""
+        names = [name for key in table.foreign_keys for name in key.columns]
+        for _, key in self._schema.references.get(fold(table.name), ()):
+            names += [name.folded for name in key.parent_columns]
+        return [*names, *(fold(column.name) for column in table.primary_key)]
 
     def children(self, parent: Table) -> Iterator[_Lookup]:
         """Yield the lookups for the rows that refer to a row."""
