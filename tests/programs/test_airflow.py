@@ -37,8 +37,7 @@ SCHEMA = "SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL ORDER BY 
 def command(site: Site) -> str:
     port = free_port()
     settings = {
-        # Its scheduler ends if it waits longer for a lock. The default is five seconds.
-        "DATABASE__SQL_ALCHEMY_CONN": f"sqlite:///{site.folder / FILE}?timeout=120",
+        "DATABASE__SQL_ALCHEMY_CONN": f"sqlite:///{site.folder / FILE}",
         "CORE__LOAD_EXAMPLES": False,
         "CORE__PARALLELISM": 2,
         "CORE__EXECUTION_API_SERVER_URL": f"http://127.0.0.1:{port}/execution/",
