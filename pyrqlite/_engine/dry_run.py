@@ -29,6 +29,7 @@ class DryRun(NamedTuple):
 
     time: int
     results: Sequence[Result]
+    clock: Result  # of CLOCK, before the statements
 
 
 def dry_run(session: Session, items: Sequence[Item], *, has_keys_off: bool = False) -> Flow[DryRun]:
@@ -64,7 +65,7 @@ def _dry_run(session: Session, items: Sequence[Item], has_keys_off: bool) -> Flo
     own = results[len(lead) : -1] if is_complete else results[len(lead) :]
     for result in filter(lacks_version_table, own):  # a write with RETURNING needs it
         result.check()
-    return DryRun(session.database.clock.read(results[1]), own)
+    return DryRun(session.database.clock.read(results[1]), own, results[1])
 
 
 def _keep_from_rewriter(statement: Item) -> Item:

@@ -10,7 +10,8 @@ the same outcome for each of its steps.
 - At READ COMMITTED a read is explained alone, unless the transaction has written its row. What ROLLBACK TO
   has undone need not hold, as in a database with locks.
 - A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
-  cost each client one later conflict that names the schema.
+  cost each client one later conflict that names the schema. Another client's INSERT may take an automatic key
+  before it commits, which is a conflict of the INSERT that had this key.
 - A new key is higher than all keys that are there, except those that others have committed since the
   transaction's first INSERT into that table. If ROLLBACK TO has undone its row, others may get it again.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
@@ -38,6 +39,7 @@ class Model:
         self.oracle = Oracle(mode, fk)
         self.knows_functions = True  # false after steps that SQLite could not follow
         self.has_met_outside_ddl = False  # during the open transaction
+        self.has_rival_for_keys = False  # during the open transaction
         self.may_have_old_schema = False
         self._events: list[Event] = []  # of the open transaction
         self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
@@ -54,6 +56,7 @@ class Model:
         if not self._events:
             self._first, self._functions = self._newest, self.oracle.functions
             self.has_met_outside_ddl, self._undone = False, []
+            self.has_rival_for_keys = False
         if told.error == "SerializationError":
             self._judge_conflict(step, told)
             return True
@@ -184,9 +187,12 @@ class Model:
         return True
 
     def _judge_conflict(self, step: Step, told: Outcome) -> None:
+        is_for_key = self.has_rival_for_keys and any(
+            each.keys and each.sql[:40] in told.message for each, _ in self._events
+        )
         if self.may_have_old_schema and "changed the schema" in told.message:
             self.may_have_old_schema = False
-        elif self._first == self._newest:
+        elif self._first == self._newest and not is_for_key:
             raise Difference("conflict of a lone client", f"{step}\n{told.message}")
         self.counts["conflicts"] += 1
         if self._explain(self._newest, Step(step.client, "commit"), Outcome()) is None:

@@ -140,6 +140,8 @@ class Run:
         told = client.run(step)
         self.counts["statements"] += bool(step.sql)
         self.counts["errors"] += bool(told.error)
+        for other in self.models:
+            other.has_rival_for_keys |= bool(step.keys) and other is not model
         if step.call == "rollback":
             if told != Outcome():
                 raise Difference("rollback", str(told))

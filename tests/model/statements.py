@@ -151,7 +151,10 @@ class Statements:
 
     def step(self, rule: str, style: str = "") -> Step:
         """Return a statement whose values are written as `?`, `:name` or `literal`; by default, any."""
-        return Step(0, "execute", *self._bind(self.expand(rule), style))
+        text = self.expand(rule)
+        if self.schema.has_search:  # whenever FTS5 stores what it has buffered, that sets changes()
+            text = text.replace("changes()", "last_insert_rowid()")
+        return Step(0, "execute", *self._bind(text, style))
 
     def many(self) -> Step:
         """Return an `executemany`."""

@@ -80,3 +80,13 @@ def test_returning_all_columns_after_outside_ddl(checker: Checker) -> None:
     )
     program = Program(("CREATE TABLE t (id INTEGER PRIMARY KEY)",), steps, ("autocommit",))
     assert checker.difference(program) is None
+
+
+def test_returning_all_columns_of_a_dry_run_after_outside_ddl(checker: Checker) -> None:
+    steps = (
+        Step(0, "executescript", "INSERT INTO t VALUES (1)"),
+        Step(0, "shell", "ALTER TABLE t ADD extra DEFAULT 4"),
+        Step(0, "execute", "UPDATE t SET id = (SELECT count(*) FROM t) RETURNING *"),
+    )
+    program = Program(("CREATE TABLE t (id INTEGER PRIMARY KEY)",), steps, ("serializable",))
+    assert checker.difference(program) is None

@@ -112,7 +112,8 @@ def _execute(
         if "column" in str(error):
             yield from _check_columns(session, transaction, write, str(error))
         raise
-    if statement.has_returning and session.database.schema_cache.schema is not schema:
+    cache = session.database.schema_cache
+    if statement.has_returning and not (cache.schema is schema and cache.is_fresh()):
         yield from _check_columns(session, transaction, write, "RETURNING may lack columns")
     if kind is StatementKind.WRITE and rows:
         _infer_state(transaction, write, len(rows), outcome)

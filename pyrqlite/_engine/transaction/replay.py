@@ -73,7 +73,7 @@ def _run(
         clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
         time = session.database.clock.read(clock)
     else:
-        time, results = yield from dry_run(session, items, has_keys_off=history.has_keys_off)
+        time, results, _ = yield from dry_run(session, items, has_keys_off=history.has_keys_off)
     wanted, place = set(due), 1 + len(fetches)
     for step in steps:
         own = results[place : place + len(step.items)]

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from pyrqlite._engine.dry_run import DryRun, dry_run
-from pyrqlite._engine.schema import schema_after
+from pyrqlite._engine.schema import check_version, schema_after
 from pyrqlite._engine.session import Session
 from pyrqlite._engine.transaction.commit import Commit, make_consistent
 from pyrqlite._engine.transaction.dry_run_cost import DryRunCost
@@ -395,6 +395,7 @@ class Transaction:
         found = yield from dry_run(
             self._session, [*probes, *earlier, *items], has_keys_off=self.history.has_keys_off
         )
+        check_version(self._session, found.clock)
         self.confirm(found.results[: len(probes)], found.time)
         found = found._replace(results=found.results[len(probes) :])
         self.check_usable()
