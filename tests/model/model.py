@@ -127,7 +127,11 @@ class Model:
                 if taken and difference.detail.startswith(str(step)) and taken in difference.detail:
                     self.counts["reused keys"] += 1
                     self._undone.remove(events)
-                    self._forget(events)
+                    # A query may have shown that key as last_insert_rowid().
+                    shown = [
+                        each for each in self._events if each[0].uses_state and each[0].is_read
+                    ]
+                    self._forget(events + shown)
                     return True
         return False
 

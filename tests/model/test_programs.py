@@ -90,3 +90,15 @@ def test_returning_all_columns_of_a_dry_run_after_outside_ddl(checker: Checker) 
     )
     program = Program(("CREATE TABLE t (id INTEGER PRIMARY KEY)",), steps, ("serializable",))
     assert checker.difference(program) is None
+
+
+def test_a_rowid_fits_the_earlier_results(checker: Checker) -> None:
+    steps = (
+        Step(0, "begin"),
+        Step(0, "execute", "INSERT INTO t VALUES ('a')"),
+        Step(0, "execute", "SELECT count(*) FROM done"),
+        Step(1, "executescript", "INSERT INTO done VALUES (1); INSERT INTO t VALUES ('b')"),
+        Step(0, "execute", "INSERT INTO t VALUES ('c')", (), None, True),
+    )
+    setup = ("CREATE TABLE t (name)", "CREATE TABLE done (n)")
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None

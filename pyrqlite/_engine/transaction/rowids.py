@@ -52,6 +52,8 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     observation.is_wide = True
     write.trials += (observation,)
     history.observe(observation)
+    if transaction.shows_one_state():
+        yield from transaction.check_consistent()
     [(rowid,)] = _last_row(own)
     pending.resolve(None if rowid == NO_ROWID else rowid)
 
