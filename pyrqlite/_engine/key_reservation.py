@@ -7,8 +7,10 @@ from typing import NamedTuple
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Session, call_options, send_query, send_repeatable
-from pyrqlite._plan.driver_tables import ROW_KEYS
+from pyrqlite._engine.transaction.versions import check_and_note, raise_watermark
+from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.regions import Region
 from pyrqlite._plan.row_keys import (
     KEY_TAKEN,
     LARGEST_KEY,
@@ -17,6 +19,7 @@ from pyrqlite._plan.row_keys import (
     reservation,
 )
 from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Table
 from pyrqlite._transport.io import Flow, Sleep
@@ -44,9 +47,10 @@ def reserve_keys(
         session.database.local is not None or not call_options(session.options).read_kind.led
     )
     size = ranges.size(name, count, is_far=avoids_leader and not session.mode.like_sqlite3)
+    needed = VERSIONS if table.autoincrement else ROW_KEYS
     with ranges.reserving(name):
         following = yield from retry_missing_table(
-            session, ROW_KEYS, lambda: _reserve(session, table, size, after)
+            session, needed, lambda: _reserve(session, table, size, after)
         )
         if following is None:
             return None
@@ -87,10 +91,20 @@ def _wait_for_range(session: Session, table: str) -> Flow[None]:
 def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int | None]:
     """Reserve so many keys on the server, and return the one that follows them."""
     items = reservation(table, size, after)
-    answer = yield from send_repeatable(session, items, REQUEST)
-    results = [result.check() for result in answer.results]
+    answer = yield from send_repeatable(session, [*items, *_notes(session, table)], REQUEST)
+    results = [result.check() for result in answer.results][: len(items)]
     following: int = results[-1].values[0][0]
     return following if results[-2].rows_affected and following < LARGEST_KEY else None
+
+
+def _notes(session: Session, table: Table) -> list[Item]:
+    """Note a change of SQLite's own sequence: a dry run may have told another transaction its next key."""
+    if not table.autoincrement:
+        return []
+    clock, region = session.database.clock, Region.sequence(fold(table.name))
+    # The watermark must get the later time: behind the clock it would look like a restore.
+    note = check_and_note([region], {}, clock.next(), waits=False)
+    return [raise_watermark(clock), note]
 
 
 class KeyedRows(NamedTuple):

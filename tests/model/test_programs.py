@@ -9,7 +9,7 @@ from itertools import islice
 import pytest
 
 from tests.model.histories import random_program, small_programs
-from tests.model.program import NewKeys, Program, Step
+from tests.model.program import Mode, NewKeys, Program, Step
 from tests.model.search import Checker, refuses_too_much
 from tests.properties import SCALE
 
@@ -102,3 +102,21 @@ def test_a_rowid_fits_the_earlier_results(checker: Checker) -> None:
     )
     setup = ("CREATE TABLE t (name)", "CREATE TABLE done (n)")
     assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+
+
+@pytest.mark.parametrize(
+    "checker", ["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
+)
+@pytest.mark.parametrize("mode", ["serializable", "read committed"])
+def test_a_reservation_moves_the_key_that_a_dry_run_has_told(checker: Checker, mode: Mode) -> None:
+    def insert(client: int, tag: int) -> Step:
+        keys = NewKeys("t", (tag,), f"INSERT INTO t VALUES (new_key(0), {tag})")
+        return Step(client, "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys, True)
+
+    # After a write that may set keys, the driver reserves none.
+    steps = (
+        Step(0, "execute", "UPDATE t SET id = id + 1"),
+        *(insert(0, 1), insert(1, 2), Step(0, "commit")),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)",)
+    assert checker.difference(Program(setup, steps, (mode, mode))) is None

@@ -381,13 +381,22 @@ class History:
 
     def _index_reads(self, observation: Observation) -> None:
         own, time = observation.times, observation.time
-        regions = (
-            (*observation.indexed,) if observation.is_local else (EVERYTHING, *observation.reads)
-        )
+        regions = [*observation.indexed] if observation.is_local else self._regions_of(observation)
         self.read_set.add(
             {each: time if own is None else own.get(each, time) for each in regions}, time
         )
         self._index_readers(observation, regions)
+
+    def _regions_of(self, observation: Observation) -> list[Region]:
+        """A dry run that depends on a whole table of its writes may show the keys that SQLite has made for it."""
+        reads, schema = observation.reads, self.schemas.latest
+        regions = [EVERYTHING, *reads]
+        if observation.follows_writes and schema is not None:
+            for name in self._tables_of_writes | observation.access.written:
+                table = schema.tables.get(name)
+                if table and table.autoincrement and Region.whole_table(name) in reads:
+                    regions.append(Region.sequence(name))
+        return regions
 
     def _index_readers(self, observation: Observation, regions: Iterable[Region]) -> None:
         observation.indexed.update(regions)
