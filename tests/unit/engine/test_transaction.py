@@ -228,11 +228,11 @@ class TestOthersWhoWait:
 
     @pytest.fixture
     def made(self, without_workspace: None) -> Session:
-        found = session(
-            LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
-        )
+        schema = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
+        found = session(schema)
         Transaction.begin(found)
         do(found, UPDATE, TRIED)
+        found.database.schema_cache.put(schema)  # the canned answer had another version
         return found
 
     def test_in_another_process(self, made: Session) -> None:
