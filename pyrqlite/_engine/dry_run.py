@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pyrqlite._engine.send_write import lacks_version_table, retry_missing_table
 from pyrqlite._engine.session import Session, send_repeatable
-from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK
+from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK, time_in
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.returning import PREAMBLE
 from pyrqlite._protocol import without_foreign_keys
@@ -27,9 +27,13 @@ _KEEP_IN_MEMORY = "PRAGMA cache_spill = 16384"
 class DryRun(NamedTuple):
     """The clock of the version table, and the results up to the first statement that failed."""
 
-    time: int
-    results: Sequence[Result]
     clock: Result  # of CLOCK, before the statements
+    results: Sequence[Result]
+
+    @property
+    def time(self) -> int:
+        """The time of the version table before the statements."""
+        return time_in(self.clock)
 
 
 def dry_run(session: Session, items: Sequence[Item], *, has_keys_off: bool = False) -> Flow[DryRun]:
@@ -65,7 +69,9 @@ def _dry_run(session: Session, items: Sequence[Item], has_keys_off: bool) -> Flo
     own = results[len(lead) : -1] if is_complete else results[len(lead) :]
     for result in filter(lacks_version_table, own):  # a write with RETURNING needs it
         result.check()
-    return DryRun(session.database.clock.read(results[1]), own, results[1])
+    found = DryRun(results[1], own)
+    session.database.clock.note(found.time)
+    return found
 
 
 def _keep_from_rewriter(statement: Item) -> Item:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Session, call_options, send_query, send_repeatable
-from pyrqlite._engine.transaction.versions import check_and_note, raise_watermark
+from pyrqlite._engine.transaction.versions import watermark_and_note
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import Region
@@ -101,10 +101,7 @@ def _notes(session: Session, table: Table) -> list[Item]:
     """Note a change of SQLite's own sequence: a dry run may have told another transaction its next key."""
     if not table.autoincrement:
         return []
-    clock, region = session.database.clock, Region.sequence(fold(table.name))
-    # The watermark must get the later time: behind the clock it would look like a restore.
-    note = check_and_note([region], {}, clock.next(), waits=False)
-    return [raise_watermark(clock), note]
+    return watermark_and_note(session.database.clock, [Region.sequence(fold(table.name))])
 
 
 class KeyedRows(NamedTuple):

@@ -74,10 +74,9 @@ def _load(session: Session) -> Flow[list[str]]:
 
 def _repair_tracking(session: Session, repairs: Sequence[str]) -> Flow[bool]:
     """Return whether the repairs were applied. If not (the user may only read), the next load tries again."""
-    clock = session.database.clock
     # Other programs may have written while the triggers were missing.
-    note = versions.check_and_note(DEFINITION.write_set, {}, clock.next(), waits=False)
-    items = [versions.raise_watermark(clock), *repairs, note]
+    watermark, note = versions.watermark_and_note(session.database.clock, DEFINITION.write_set)
+    items = [watermark, *repairs, note]
     try:
         answer = yield from send_repeatable(session, items, EXECUTE._replace(is_transaction=True))
     except OperationalError as error:

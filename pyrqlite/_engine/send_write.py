@@ -210,11 +210,8 @@ def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
 def _move_clock(session: Session) -> Flow[None]:
     """Note the time, so that later reads are newer than a refused write is on a node that has applied it."""
     pending_writes.set(())
-    note = versions.check_and_note((), {}, session.database.clock.next(), waits=False)
     with suppress(OperationalError):  # the error of the write matters more
-        yield from send_repeatable(
-            session, [versions.raise_watermark(session.database.clock), note]
-        )
+        yield from send_repeatable(session, versions.watermark_and_note(session.database.clock, ()))
 
 
 class NewerError(Exception):

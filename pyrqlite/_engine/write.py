@@ -130,12 +130,8 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
 
 def _vacuum(session: Session, text: str) -> Flow[None]:
     """Send a VACUUM, which cannot be part of a transaction, and may give rows another rowid."""
-    note = versions.check_and_note(
-        UNKNOWN.write_set, {}, session.database.clock.next(), waits=False
-    )
-    answer = yield from send_repeatable(
-        session, [text, versions.raise_watermark(session.database.clock), note]
-    )
+    notes = versions.watermark_and_note(session.database.clock, UNKNOWN.write_set)
+    answer = yield from send_repeatable(session, [text, *notes])
     session.database.note_write(None)
     check_all(answer.results)
 

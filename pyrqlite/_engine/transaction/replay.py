@@ -71,9 +71,9 @@ def _run(
     results: Sequence[Result]
     if is_query:
         clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
-        time = session.database.clock.read(clock)
     else:
-        time, results, _ = yield from dry_run(session, items, has_keys_off=history.has_keys_off)
+        clock, results = yield from dry_run(session, items, has_keys_off=history.has_keys_off)
+    time = session.database.clock.read(clock)
     wanted, place = set(due), 1 + len(fetches)
     for step in steps:
         own = results[place : place + len(step.items)]

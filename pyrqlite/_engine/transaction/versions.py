@@ -212,6 +212,13 @@ def raise_watermark(clock: Clock) -> Item:
     return [_RAISE_WATERMARK, clock.next(), max(seen, clock.watermark)]
 
 
+def watermark_and_note(clock: Clock, written: Collection[Region]) -> list[Item]:
+    """Return `raise_watermark` and the note of a write set, to be sent in this order. No hold refuses the note."""
+    # The watermark must get the later time: behind the clock it would look like a restore.
+    note = check_and_note(written, {}, clock.next(), waits=False)
+    return [raise_watermark(clock), note]
+
+
 def begin(now: int) -> Item:
     """Return the first note of a new version table, to everything; it does nothing if there are others."""
     return item(_BEGIN, [now, _json_array([_CLOCK_NAME, EVERYTHING])])

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import sqlite3
+from functools import partial
+from itertools import count
 
 import pytest
 
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.versions import Clock, check_and_note, is_conflict, newer_names
-from pyrqlite._plan.regions import Region
+from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from tests.unit.transaction.random_sql import Database, Sql
 
@@ -88,6 +90,19 @@ def test_a_hold_is_old_when_its_time_is_up(database: Database) -> None:
     assert "=" in times(database)
     database.ask(versions.end_old_hold(10))
     assert "=" not in times(database)
+
+
+def test_a_note_with_its_watermark_does_not_look_like_a_restore(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = Clock()
+    monkeypatch.setattr(clock, "next", partial(next, count(1000, 1000)))
+    for _ in range(2):
+        for statement in versions.watermark_and_note(clock, {Region("a*")}):
+            database.ask(statement)
+        clock.note(times(database)["a*"])
+    assert times(database)["a*"] == 3000
+    assert times(database)[EVERYTHING] < 1000
 
 
 def test_other_errors_are_no_conflicts() -> None:
