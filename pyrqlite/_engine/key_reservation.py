@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from pyrqlite._engine.prepare import Rows
@@ -19,7 +21,7 @@ from pyrqlite._plan.row_keys import (
     reservation,
 )
 from pyrqlite._protocol.endpoints import REQUEST
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Table
 from pyrqlite._transport.io import Flow, Sleep
@@ -29,8 +31,24 @@ from pyrqlite.errors import DatabaseError
 _PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 
 
+class Probe(NamedTuple):
+    """Queries that share the snapshot in which keys are found to be free, and who takes their results."""
+
+    items: Sequence[Item] = ()
+    take: Callable[[Sequence[Result]], None] = lambda _: None
+
+
+NO_PROBE = Probe()
+
+
 def reserve_keys(
-    session: Session, table: Table, count: int, after: int = 0, *, is_recent: bool = False
+    session: Session,
+    table: Table,
+    count: int,
+    after: int = 0,
+    *,
+    is_recent: bool = False,
+    probe: Probe = NO_PROBE,
 ) -> Flow[int | None]:
     """Return the first of `count` consecutive keys above `after` and all committed ones; None if there is no room.
 
@@ -38,7 +56,7 @@ def reserve_keys(
     """
     ranges, name = session.database.row_keys, fold(table.name)
     if not is_recent:
-        after = max(after, (yield from key_to_follow(session, table)))
+        after = max(after, (yield from key_to_follow(session, table, probe)))
     yield from _wait_for_range(session, name)
     first = ranges.take(name, count, after)
     if first is not None:
@@ -47,10 +65,10 @@ def reserve_keys(
         session.database.local is not None or not call_options(session.options).read_kind.led
     )
     size = ranges.size(name, count, is_far=avoids_leader and not session.mode.like_sqlite3)
-    needed = VERSIONS if table.autoincrement else ROW_KEYS
+    reserve = partial(_reserve, session, table, size, after, probe)
     with ranges.reserving(name):
         following = yield from retry_missing_table(
-            session, needed, lambda: _reserve(session, table, size, after)
+            session, VERSIONS, lambda: retry_missing_table(session, ROW_KEYS, reserve)
         )
         if following is None:
             return None
@@ -58,7 +76,7 @@ def reserve_keys(
     return following - size
 
 
-def key_to_follow(session: Session, table: Table) -> Flow[int]:
+def key_to_follow(session: Session, table: Table, probe: Probe) -> Flow[int]:
     """Return a key that new ones must exceed, and end the range of this process if others have passed it.
 
     Keys follow time: else a reader of `WHERE id > last` would miss rows, even of writers that never overlap.
@@ -67,7 +85,8 @@ def key_to_follow(session: Session, table: Table) -> Flow[int]:
     before = ranges.stop(name)
     if not before and not ranges.is_reserving(name):
         return 0  # any range will be newer than this call
-    [result] = (yield from send_query(session, [last_keys(table)])).results
+    result, *probed = (yield from send_query(session, [last_keys(table), *probe.items])).results
+    probe.take(probed)
     # If a table is missing, the next reservation makes it or reports it.
     largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
     yield from _wait_for_range(session, name)
@@ -88,13 +107,18 @@ def _wait_for_range(session: Session, table: str) -> Flow[None]:
         yield Sleep(seconds)
 
 
-def _reserve(session: Session, table: Table, size: int, after: int) -> Flow[int | None]:
+def _reserve(
+    session: Session, table: Table, size: int, after: int, probe: Probe
+) -> Flow[int | None]:
     """Reserve so many keys on the server, and return the one that follows them."""
     items = reservation(table, size, after)
-    answer = yield from send_repeatable(session, [*items, *_notes(session, table)], REQUEST)
-    results = [result.check() for result in answer.results][: len(items)]
-    following: int = results[-1].values[0][0]
-    return following if results[-2].rows_affected and following < LARGEST_KEY else None
+    sent = [*items, *_notes(session, table), *probe.items]
+    answer = yield from send_repeatable(session, sent, REQUEST)
+    results = [result.check() for result in answer.results]
+    probe.take(results[len(sent) - len(probe.items) :])
+    update, query = results[len(items) - 2 : len(items)]
+    following: int = query.values[0][0]
+    return following if update.rows_affected and following < LARGEST_KEY else None
 
 
 def _notes(session: Session, table: Table) -> list[Item]:

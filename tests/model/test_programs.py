@@ -120,3 +120,36 @@ def test_a_reservation_moves_the_key_that_a_dry_run_has_told(checker: Checker, m
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)",)
     assert checker.difference(Program(setup, steps, (mode, mode))) is None
+
+
+def test_ddl_fits_the_earlier_results(checker: Checker) -> None:
+    steps = (
+        Step(0, "begin"),
+        Step(0, "execute", "SELECT name FROM t WHERE id = 2"),
+        Step(1, "executescript", "UPDATE t SET name = 'b' WHERE id = 2"),
+        Step(0, "execute", "CREATE UNIQUE INDEX i ON t (name)"),
+    )
+    setup = (
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, name)",
+        "INSERT INTO t VALUES (1, 'a'), (2, 'a')",
+    )
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+
+
+@pytest.mark.parametrize("earlier_inserts", [0, 2], ids=["new range", "old range"])
+@pytest.mark.parametrize("removal", [Step(1, "execute", "DELETE FROM t"), Step(0, "restore")])
+def test_a_new_key_is_not_that_of_a_row_which_was_read(
+    checker: Checker, removal: Step, earlier_inserts: int
+) -> None:
+    def insert(tag: int) -> Step:
+        keys = NewKeys("t", (tag,), f"INSERT INTO t VALUES (new_key(0), {tag})")
+        return Step(0, "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys, True)
+
+    steps = (
+        *(step for tag in range(earlier_inserts) for step in (insert(tag), Step(0, "commit"))),
+        Step(0, "backup"),
+        Step(1, "execute", f"INSERT INTO t VALUES ({earlier_inserts + 1}, 8)"),
+        *(Step(0, "begin"), Step(0, "execute", "SELECT * FROM t"), removal, insert(9)),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)",)
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None

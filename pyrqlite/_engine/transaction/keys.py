@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
-from pyrqlite._engine.key_reservation import KeyedRows, reserve_keys, with_keys, with_next_key
+from collections.abc import Sequence
+
+from pyrqlite._engine.key_reservation import (
+    NO_PROBE,
+    KeyedRows,
+    Probe,
+    reserve_keys,
+    with_keys,
+    with_next_key,
+)
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.session import Session, send_query
 from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.transaction.versions import TIME
 from pyrqlite._plan.access import ONLY_SCHEMA
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.regions import Region
 from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
+from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.io import Flow
@@ -71,10 +82,30 @@ def _reserved_key(
     if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
         return None
     after = max(own.largest.get(name, 0), own.taken.get(name, 0))
-    first = yield from reserve_keys(session, table, count, after, is_recent=name in own.taken)
+    first = yield from reserve_keys(
+        session,
+        table,
+        count,
+        after,
+        is_recent=name in own.taken,
+        probe=_probe(session, transaction),
+    )
     if first is not None:
         own.taken[name] = first + count - 1
     return first
+
+
+def _probe(session: Session, transaction: Transaction) -> Probe:
+    """Have earlier results hold when the key is found. It may be that of a row which was read, and is gone now."""
+    if not (transaction.shows_one_state() and transaction.history.read_set.times):
+        return NO_PROBE
+
+    def take(results: Sequence[Result]) -> None:
+        time = session.database.clock.read(results[0])
+        transaction.confirm(results[1:], time)
+        transaction.history.note_success(time)
+
+    return Probe([TIME, *transaction.probes()], take)
 
 
 def _key_of_sqlite(

@@ -188,7 +188,7 @@ def _run(
     observation.is_volatile = bool(outcome.rows) and transaction.history.returns_volatile(write)
     if not write.is_certain:
         transaction.history.observe(observation)
-    elif write.is_dml and transaction.shows_one_state():
+    elif transaction.shows_one_state():
         # Its success rests on no region, but it may contradict an earlier result: the key was taken then.
         transaction.history.note_success(found.time)
     previous = transaction.schema or session.database.schema_cache.schema
