@@ -7,6 +7,7 @@ import sys
 from argparse import ArgumentParser
 from collections import Counter
 from itertools import count
+from pathlib import Path
 
 from tests.model.histories import STEPS, random_program, small_programs
 from tests.model.search import SERVERS, Checker, refuses_too_much
@@ -22,6 +23,9 @@ def main() -> int:
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
     parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
+    parser.add_argument(
+        "--oracle", type=Path, help="a folder with the apsw that has the server's version of SQLite"
+    )
     options = parser.parse_args()
 
     # The caches of plans are large, and each full collection looks at all of them.
@@ -30,7 +34,7 @@ def main() -> int:
     programs = small_programs() if options.small else generated
     counts: Counter[str] = Counter()
     kinds: Counter[str] = Counter()
-    with Checker(options.server) as checker:
+    with Checker(options.server, options.oracle) as checker:
         for seed, program in enumerate(programs, options.seed):
             counts["programs"] += 1
             if difference := checker.difference(program, counts):

@@ -70,7 +70,10 @@ class Oracle:
         """Begin anew with this database, `last_insert_rowid()` and `changes()`."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
-        self.db.deserialize("main", state)
+        with closing(apsw.Connection(":memory:")) as source:
+            source.deserialize("main", state)
+            with self.db.backup("main", source, "main") as backup:
+                backup.step()
         self._set_functions(*functions)
 
     def _set_functions(self, rowid: int, changes: int) -> None:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
+from importlib.machinery import PathFinder
+from importlib.util import module_from_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import indent
+from types import ModuleType
 from typing import TypeVar
+from unittest import mock
 
 import apsw
 
@@ -25,18 +30,32 @@ SERVERS = ("embedded", "rqlited", "cluster")
 
 
 class Checker(ExitStack):
-    """Runs programs on one kind of server. It starts one with `-fk` and one without, when they are needed."""
+    """Runs programs on one kind of server. It starts one with `-fk` and one without, when they are needed.
 
-    def __init__(self, server: str) -> None:
+    Versions of SQLite differ in rare cases, and the driver may give the answer of the client's or of the server's.
+    So a program with a difference is judged again by the apsw in `oracle`, a folder.
+    """
+
+    def __init__(self, server: str, oracle: Path | None = None) -> None:
         super().__init__()
         self.server = server
+        self._other_apsw = oracle and _load_apsw(oracle)
         self._urls: dict[bool, list[str]] = {}
 
     def difference(self, program: Program, counts: Counter[str] | None = None) -> Difference | None:
+        counts = Counter() if counts is None else counts
+        difference = self._difference(program, counts)
+        if difference and self._other_apsw:
+            with mock.patch("tests.model.oracle.apsw", self._other_apsw):
+                difference = self._difference(program, Counter())
+            counts["programs that only the server's SQLite explains"] += difference is None
+        return difference
+
+    def _difference(self, program: Program, counts: Counter[str]) -> Difference | None:
         if program.fk not in self._urls:
             self._urls[program.fk] = self._start(program.fk)
         try:
-            check(program, self._urls[program.fk], Counter() if counts is None else counts)
+            check(program, self._urls[program.fk], counts)
         except Difference as difference:
             return difference
         return None
@@ -72,6 +91,17 @@ class Checker(ExitStack):
         return self.enter_context(
             running_cluster(binary, directory, size, NodeOptions(foreign_keys=fk))
         ).urls
+
+
+def _load_apsw(folder: Path) -> ModuleType:
+    """Load a second apsw. The driver keeps the installed one."""
+    spec = PathFinder.find_spec("apsw", [str(folder)])
+    assert spec, f"run: pip install --target {folder} apsw==VERSION"
+    assert spec.loader
+    with mock.patch.dict(sys.modules):
+        module = module_from_spec(spec)
+        spec.loader.exec_module(module)
+    return module
 
 
 def _shrink(items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:
