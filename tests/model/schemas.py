@@ -51,12 +51,13 @@ COMMON = [
 
 
 class Table(NamedTuple):
-    """Each table has its key, `name`, `n`, `state`, `data`, `tag`, and the key of its parent."""
+    """Each table has its key, `name`, `n`, `state`, `data`, `tag`, and the keys of its parent and its owner."""
 
     name: str
     kind: str  # of `KEYS`
     parent: Table | None
     has_unique_name: bool
+    owner: Table | None = None  # its key is one column
 
     @property
     def key(self) -> list[str]:
@@ -96,15 +97,18 @@ def random_schema(random: Random) -> Schema:
     # Plain tables take the driver's short ways, so some schemas must have almost nothing.
     richness = random.choice([0.03, 0.15, 0.3])
     tables: list[Table] = []
-    statements = []
     for name in "account", "orders", "item":
         kind = random.choice([*KEYS, "rowid", "autoincrement", "uuid"])
         table = Table(name, kind, random.choice(tables) if tables else None, random.random() < 0.4)
         if name == "item" and random.random() < 0.2:
             table = table._replace(parent=table)
         tables.append(table)
-        statements.append(_create_table(random, table, richness))
-    statements += COMMON
+    for place, table in enumerate(tables):
+        # A second foreign key makes trees, cycles and diamonds.
+        owner = random.choice(tables)
+        if owner.kind != "composite" and random.random() < 0.25:
+            tables[place] = table._replace(owner=owner)
+    statements = [*(_create_table(random, table, richness) for table in tables), *COMMON]
     for table in tables:
         statements += [sql for sql in additions(table) if random.random() < richness * 0.7]
     statements += [
@@ -151,17 +155,20 @@ def _create_table(random: Random, table: Table, richness: float) -> str:
     ]
     if storage := maybe("STORED", "VIRTUAL"):
         parts.append(f"twice REAL AS (n * 2){storage}{maybe('', 'UNIQUE')}")
-    if table.parent:
-        declared = {"uuid": "TEXT", "blob": "BLOB"}.get(table.parent.kind, "INTEGER")
-        for column, value in zip(table.reference, table.parent.key_of(1), strict=True):
+    constraints = []
+    for parent, columns in (table.parent, table.reference), (table.owner, ["owner"]):
+        if parent is None:
+            continue
+        declared = {"uuid": "TEXT", "blob": "BLOB"}.get(parent.kind, "INTEGER")
+        for column, value in zip(columns, parent.key_of(1), strict=True):
             parts.append(f"{column} {declared}{maybe(f'DEFAULT {literal(value)}')}")
-        parts.append(
-            f"FOREIGN KEY ({', '.join(table.reference)}) "
-            f"REFERENCES {table.parent.name} ({', '.join(table.parent.key)})"
+        constraints.append(
+            f"FOREIGN KEY ({', '.join(columns)}) REFERENCES {parent.name} ({', '.join(parent.key)})"
             + random.choice(["", *(f" ON DELETE {action}" for action in ACTIONS)])
             + maybe(*(f"ON UPDATE {action}" for action in ACTIONS))
             + random.choice(["", "", " DEFERRABLE INITIALLY DEFERRED"])
         )
+    parts += constraints
     if table.kind == "composite":
         parts.append("PRIMARY KEY (region, id)")
     options = [strict, "" if table.has_automatic_key else maybe("WITHOUT ROWID")]

@@ -89,6 +89,7 @@ GRAMMAR: dict[str, dict[str, float]] = {
         "state = $state": 2,
         "name = $name, n = $n, state = $state, data = $data": 3,
         "<set_parent>": 2,
+        "<set_owner>": 1.5,
         "id = $id": 1,
         "data = json_set(data, '$.a', $small)": 1,
         "n = CASE WHEN id = $id THEN $n ELSE n END": 1,
@@ -185,6 +186,9 @@ class Statements:
 
     def first_row(self, number: int) -> str:
         row = self._row(False) | dict(zip(self.table.key, self.table.key_of(number), strict=True))
+        names = [table.name for table in self.schema.tables]
+        if self.table.owner and self.table.owner.name in names[names.index(self.table.name) + 1 :]:
+            row["owner"] = None  # else the row would be refused: its owner comes later
         return self._insert("INSERT", [row], "", "literal").sql
 
     def expand(self, text: str) -> str:
@@ -211,6 +215,9 @@ class Statements:
         if automatic and self.table.parent and self.table.parent.name == self.table.name:
             # It might refer to itself, and after an error nobody knows which key it had.
             parent = dict.fromkeys(parent)
+        if self.table.owner:
+            is_own = automatic and self.table.owner.name == self.table.name
+            parent |= {"owner": None} if is_own else self._owner()
         return {**({} if automatic else dict(key)), **values, **parent, "tag": next(self._tags)}
 
     def _number(self) -> int:
@@ -230,6 +237,12 @@ class Statements:
         return dict(
             zip(self.table.reference, self.table.parent.key_of(self._number()), strict=True)
         )
+
+    def _owner(self) -> dict[str, Any]:
+        if not self.table.owner:
+            return self._parent()
+        [key] = self.table.owner.key_of(self._number())
+        return {"owner": None if self.random.random() < 0.2 else key}
 
     def _value(self, column: str) -> Any:
         if column == "child":
@@ -260,6 +273,7 @@ class Statements:
             "by_prefix": lambda: self._equal(self._key())[0],
             "by_parent": lambda: " AND ".join(self._equal(self._parent())),
             "set_parent": lambda: ", ".join(self._equal(self._parent())),
+            "set_owner": lambda: ", ".join(self._equal(self._owner())),
             "search": lambda: search if self.schema.has_search else "<read>",
             "addition": lambda: choice(list(additions(table))),
             "removal": lambda: "DROP " + choice(re.findall(r"(?:INDEX|TRIGGER) \w+", str(made))),

@@ -1,4 +1,4 @@
-"""Tables with several foreign keys, which the random schemas lack: trees, cycles and diamonds."""
+"""Each kind of write on tables with several foreign keys: trees, cycles and diamonds."""
 
 from __future__ import annotations
 
