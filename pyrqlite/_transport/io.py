@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Generator, Mapping, Sequence
 from concurrent.futures import Future
+from functools import lru_cache
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote
@@ -113,14 +114,17 @@ class Request(NamedTuple):
     @property
     def target(self) -> str:
         """The path and the query, for the first line of the request."""
-        query = [
-            name if value is True else f"{name}={quote(value)}"
-            for name, value in self.parameters.items()
-            if value
-        ]
-        if self.wants_redirect:
-            query.append("redirect")
-        return f"{self.path}?{'&'.join(query)}" if query else self.path
+        return _target(self.path, self.wants_redirect, *self.parameters.items())
+
+
+@lru_cache(64)
+def _target(path: str, wants_redirect: bool, *parameters: tuple[str, str | bool | None]) -> str:
+    query = [
+        name if value is True else f"{name}={quote(value)}" for name, value in parameters if value
+    ]
+    if wants_redirect:
+        query.append("redirect")
+    return f"{path}?{'&'.join(query)}" if query else path
 
 
 class Headers(Protocol):
