@@ -237,7 +237,7 @@ class Options(Generic[R]):
     )
     retry: tenacity.Retrying | None = _cluster_option(
         "A tenacity policy for waiting until the cluster has a leader. By default, the "
-        "driver waits for 10 seconds.",
+        "driver waits for up to 10 seconds.",
         None,
     )
     exactly_once_retry: tenacity.Retrying | None = _cluster_option(

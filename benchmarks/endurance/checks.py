@@ -17,6 +17,7 @@ _WRONG_BALANCES = """
         + (SELECT total(amount) FROM bank_transfer WHERE target_id = a.id)
 """
 _MOST_GROWTH = 1.1
+_LONGEST_SECONDS = 10.0
 
 
 def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
@@ -31,7 +32,7 @@ def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
             *(f"{count} {name}" for name, count in errors.items()),
             sep=", ",
         )
-        if max(times) > fault.longest_seconds:
+        if max(times) > _LONGEST_SECONDS:
             slowest = own[times.index(max(times))]
             yield f"{site.name}: a {slowest.name} took {slowest.seconds:.1f} s ({slowest.error or 'no error'})"
         yield from {

@@ -78,11 +78,10 @@ def partition(deployment: Deployment, seconds: float) -> None:
 
 
 class Fault(NamedTuple):
-    """A fault, whether a request may raise OperationalError meanwhile, and how long it may take."""
+    """A fault, and whether a request may raise OperationalError meanwhile."""
 
     cause: Callable[[Deployment, float], list[Page] | None]
     allows_errors: bool = True
-    longest_seconds: float = 10.0
 
 
 FAULTS = {
@@ -97,7 +96,6 @@ FAULTS = {
         Fault(cut_from_leader),
         Fault(forgotten_sockets),
         Fault(isolated_leader),
-        # Without a majority, the driver also waits ten seconds for a leader.
-        Fault(partition, longest_seconds=20.0),
+        Fault(partition),
     )
 }

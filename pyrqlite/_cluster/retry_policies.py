@@ -23,11 +23,11 @@ T = TypeVar("T")
 
 
 def leader_retry() -> tenacity.Retrying:
-    """Return a policy that waits 10 seconds for a leader. An election takes up to 3."""
+    """Return a policy that waits up to 10 seconds for a leader. An election seldom takes more than 3."""
     import tenacity
 
     return tenacity.Retrying(
-        stop=tenacity.stop_after_delay(10),
+        stop=tenacity.stop_before_delay(8.5),  # the last search may take another second
         wait=tenacity.wait_random_exponential(multiplier=0.05, max=0.5),
         retry=tenacity.retry_if_exception_type(NoLeaderError),
     )
@@ -63,14 +63,18 @@ class Retries:
     while (yield from retries.next()):
         try: ...
         except SomeError as error: retries.failed(error)
+
+    `began` is when the first attempt began, by `time.monotonic`, if that was earlier.
     """
 
-    def __init__(self, policy: tenacity.Retrying) -> None:
+    def __init__(self, policy: tenacity.Retrying, began: float | None = None) -> None:
         import tenacity
 
         self._policy = policy.copy(reraise=True, retry_error_callback=None)
         self._policy.begin()
         self._state = tenacity.RetryCallState(self._policy, None, (), {})
+        if began is not None:
+            self._state.start_time = began
         self._error: Exception | None = None
 
     def failed(self, error: Exception) -> None:

@@ -54,6 +54,8 @@ _SHORT = 500
 _ELECTION_SECONDS = 4.0
 # For so long a read is sent again to a load balancer that swallows it.
 _SWALLOWED_SECONDS = 6.0
+# A watchdog needs at most so long. If it has waited longer, the request was slow before the fault.
+_NOTICE_SECONDS = 6.0
 
 
 def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
@@ -99,6 +101,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
                 return response
             failed = found
         failover = failover or _Failover(cluster, request)
+        failover.note_duration(watchdog.sent_at, failed)
         if isinstance(failed.origin, NodeUnresponsive):
             failover.note_stall(node, watchdog)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
@@ -132,6 +135,8 @@ class _Failover:
         self.proxy: Node | None = None
         # When the first attempt was sent that a watchdog has given up.
         self.stalled_at: float | None = None
+        # When the fault began. The time to notice it is part of the wait for a leader.
+        self._began = time.monotonic()
         self._cluster = cluster
         self._nodes = cluster.nodes
         self._request = request
@@ -166,6 +171,12 @@ class _Failover:
             self.proxy = proxy.node
             return proxy.node
         return (yield from self.next_round())
+
+    def note_duration(self, sent_at: float, failed: FailedAttempt) -> None:
+        """Count the time that a failed attempt has lost, but not the time in which a node may have worked on it."""
+        is_lost = isinstance(failed.origin, NodeUnresponsive) or failed.failure is Failure.NOT_SENT
+        worked = time.monotonic() - sent_at - (_NOTICE_SECONDS if is_lost else 0.0)
+        self._began = min(self._began, sent_at) + max(0.0, worked)
 
     def note_stall(self, node: Node, watchdog: Watchdog) -> None:
         """Note that the watchdog has given up an attempt."""
@@ -321,7 +332,7 @@ class _Failover:
         if not self._may_wait:
             raise error
         if self._policy is None:
-            self._policy = Retries(self._cluster.retry)
+            self._policy = Retries(self._cluster.retry, self._began)
         self._policy.failed(error)
         yield from self._policy.next()
 
@@ -332,6 +343,10 @@ class _Failover:
         self._response = response
         if self.proxy is not None:
             return None  # it redirects though it was not asked to
+        if self._probe is not None and not self._probe.alive:
+            self._probe = (
+                None  # at a load balancer it has met a frozen node; the next may learn more
+            )
         limit = self._cluster.max_redirects
         if limit is not None and self._redirects > limit:
             if self._kind is not RequestKind.READ:

@@ -12,13 +12,15 @@ import pytest
 from pyrqlite import OutcomeUnknownError
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.node_pool import NodePool
+from pyrqlite._cluster.retry_policies import leader_retry
 from pyrqlite._cluster.send import send_request
 from pyrqlite._cluster.watchdog import Watchdog
+from pyrqlite._runner import run
 from pyrqlite._transport.io import NodeUnresponsive, Request, Response, SendAll, SendResult
-from pyrqlite.errors import UnreachableError
+from pyrqlite.errors import NoLeaderError, UnreachableError
 from pyrqlite.node import Node
 from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made, play
-from tests.unit.nodes import Answering, Reply, redirect
+from tests.unit.nodes import Answering, Nodes, Reply, redirect
 
 any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
 any_request = pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
@@ -192,6 +194,58 @@ def test_search_that_meets_the_frozen_node_behind_a_proxy(network: Network) -> N
 
     cluster.nodes.set_leader(cluster.nodes.seeds[0])
     expect_end(network, cluster, READ, no_leader_yet, OK)
+
+
+def run_on_the_clock(network: Network, cluster: Cluster, *replies: Answering) -> None:
+    """Send a read with the default policy, whose pauses move the clock. The last reply is repeated."""
+
+    def sleep(seconds: float) -> None:
+        network.now += seconds
+
+    cluster.retry = leader_retry()
+    nodes = Nodes(*replies, *replies[-1:] * 200, together=network.together)
+    run(send_request(cluster, READ), nodes.send, sleep, lambda step, _: network.together(step))
+
+
+@any_user
+def test_late_election_behind_a_proxy(network: Network, mute: bool) -> None:
+    """A search has met only the frozen node. The new leader's own address cannot be reached from here."""
+    cluster = network.begin("lb", mute)
+    cluster.discovery = True
+    network.elect(is_frozen=True)
+    network.told["hidden"] = Told(silent=True)
+
+    def reply(node: Node, request: Request) -> Reply:
+        if network.now < START + 7:
+            network.rotation = "a"
+            return Reply(503, b"leader not found")
+        network.rotation = "b"
+        return redirect("http://hidden:4001/") if request.wants_redirect else OK
+
+    run_on_the_clock(network, cluster, network.slow, reply)
+    assert network.now - START < 10
+
+
+@pytest.mark.parametrize("hosts", ["a,b,c", "lb"])
+def test_the_time_to_notice_a_fault_is_part_of_the_wait(network: Network, hosts: str) -> None:
+    cluster = network.begin(hosts)
+    network.told = {host: Told(silent=host == "a", contact="1m", seconds=0) for host in "abc"}
+    network.told["a"].leads = True
+    with pytest.raises(NoLeaderError):
+        run_on_the_clock(network, cluster, network.slow, Reply(503, b"leader not found"))
+    assert 7.5 < network.now - START < 10
+
+
+def test_a_slow_read_still_waits_for_an_election(network: Network) -> None:
+    cluster = network.begin("lb")
+    cluster.nodes.set_proxy(cluster.nodes.seeds[0], None)
+
+    def reply(node: Node, request: Request) -> Reply:
+        network.now = max(network.now, START + 50)
+        return Reply(503, b"leader not found") if network.now < START + 57 else OK
+
+    run_on_the_clock(network, cluster, reply)
+    assert network.now >= START + 57
 
 
 def test_slow_read_begins_again_only_once(network: Network) -> None:
