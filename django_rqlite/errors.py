@@ -33,8 +33,10 @@ class ErrorWrapper(DatabaseErrorWrapper):
         exc_value: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        if exc_value is None:
+            return
         known = _class_of(exc_value)
-        if exc_value is None or known is None:
+        if known is None:
             super().__exit__(exc_type, exc_value, traceback)
             return
         if known is OutcomeUnknownError:
@@ -42,7 +44,7 @@ class ErrorWrapper(DatabaseErrorWrapper):
         raise known(*exc_value.args).with_traceback(traceback) from exc_value
 
 
-def _class_of(error: BaseException | None) -> type[OperationalError] | None:
+def _class_of(error: BaseException) -> type[OperationalError] | None:
     if isinstance(error, pyrqlite.OutcomeUnknownError):
         return OutcomeUnknownError
     if isinstance(error, pyrqlite.SerializationError):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from pyrqlite.errors import InterfaceError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, SQLITE3_LEVELS
@@ -29,6 +30,7 @@ class Mode:
     sqlite3_level: str | None = ""
 
     @classmethod
+    @lru_cache(32)  # many programs connect for each request
     def of(cls, isolation_level: str | None, autocommit: int = False) -> Mode:
         """Return the mode for these options of a connection. Raises InterfaceError for an unknown level."""
         name = isolation_level and isolation_level.upper().replace("_", " ")
@@ -50,6 +52,8 @@ class Mode:
         """Return the mode after `Connection.autocommit` is set to True, False or LEGACY_TRANSACTION_CONTROL."""
         if value == LEGACY_TRANSACTION_CONTROL:
             return replace(self, like_sqlite3=True, autocommit=self.sqlite3_level is None)
+        if not self.like_sqlite3 and self.autocommit == value:
+            return self
         return replace(self, like_sqlite3=False, autocommit=bool(value))
 
     @property
