@@ -49,6 +49,11 @@ def has_bindings(sql: str) -> bool:
     return _HEAD in sql
 
 
+def has_subquery(sql: str) -> bool:
+    """Return whether there may be a binding, or another subquery of a template."""
+    return "(WITH " in sql
+
+
 def inline(sql: str, params: Sequence[Any], place: Place) -> tuple[str, Sequence[Any]]:
     """Return the SQL without the bindings that this place does not take, and its parameters.
 

@@ -13,11 +13,12 @@ from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
 from django.db.utils import NotSupportedError
 
-from django_rqlite.bindings import Place, has_bindings, inline
+from django_rqlite.bindings import Place, has_bindings, has_subquery, inline
 from django_rqlite.functions import (
     AGGREGATES,
     RANDOM,
     REMAINDER_OF_INTEGERS,
+    SUBQUERY_AGGREGATES,
     TEMPLATES,
     is_available,
     missing_function,
@@ -42,7 +43,11 @@ class SQLCompiler(compiler.SQLCompiler):
         sql, params = self._compile_with_bindings(node)
         if has_bindings(sql):
             sql, params = inline(sql, params, self._place(node))
-        if "(WITH " in sql and not (self.is_write or self._correlates_random) and _is_random(node):
+        if (
+            has_subquery(sql)
+            and not (self.is_write or self._correlates_random)
+            and _is_random(node)
+        ):
             self._correlates_random = True
             try:
                 return self.compile(node)
@@ -90,7 +95,7 @@ class SQLCompiler(compiler.SQLCompiler):
         template = template_of(name, self.connection.server.functions, loops=place is Place.QUERY)
         if name in RANDOM and self._correlates_random:
             return self._correlated(template, node)
-        if name in AGGREGATES and "(WITH " in template and not _has_column(node):
+        if name in SUBQUERY_AGGREGATES and not _has_column(node):
             return template.replace("%(expressions)s", self._correlated("%(expressions)s", node))
         return template
 

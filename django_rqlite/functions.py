@@ -239,18 +239,11 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
         for name in ("MD5", "SHA1", "SHA224", "SHA256", "SHA384", "SHA512")
     },
 }
-AGGREGATES = frozenset(
-    {
-        "VAR_POP",
-        "VAR_SAMP",
-        "STDDEV_POP",
-        "STDDEV_SAMP",
-        "ANY_VALUE",
-        "BIT_AND",
-        "BIT_OR",
-        "BIT_XOR",
-    }
+# Their templates collect the values in a subquery.
+SUBQUERY_AGGREGATES = frozenset(
+    {"VAR_POP", "VAR_SAMP", "STDDEV_POP", "STDDEV_SAMP", "BIT_AND", "BIT_OR", "BIT_XOR"}
 )
+AGGREGATES = SUBQUERY_AGGREGATES | {"ANY_VALUE"}
 NEEDED = frozenset(need for each in TEMPLATES.values() for one in each for need in one.needs)
 RANDOM = frozenset({"RAND", "UUIDV4", "UUIDV7"})
 _EXTENSIONS = {

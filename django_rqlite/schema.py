@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from types import TracebackType
 from typing import Any
 
@@ -16,13 +16,14 @@ from django.db.backends.utils import strip_quotes
 from django.db.models import Value
 from django.db.models.sql import Query
 
-from pyrqlite import INTERNAL_PREFIX, DeterminismWarning, fold, quote_name
+from pyrqlite import INTERNAL_PREFIX, DeterminismWarning, quote_name
 
 
 class DatabaseSchemaEditor(SQLiteSchemaEditor):
     """SQLite's schema editor. The driver's `migration` block turns foreign keys off, and checks them."""
 
     deferred_sql: list[Any]
+    _is_rebuilding = False
 
     def __enter__(self) -> DatabaseSchemaEditor:
         BaseDatabaseSchemaEditor.__enter__(self)
@@ -73,8 +74,8 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
                 yield
 
     def execute(self, sql: Any, params: Any = ()) -> None:
-        """Run a statement. An index and the copy of a rebuild have their values, so `%` means itself there."""
-        is_complete = isinstance(sql, Statement) or str(sql).startswith('INSERT INTO "new__')
+        """Run a statement. An index and the steps of a rebuild have their values, so `%` means itself there."""
+        is_complete = isinstance(sql, Statement) or self._is_rebuilding
         super().execute(sql, None if is_complete and not params else params)
 
     def db_default_sql(self, field: Any) -> Any:
@@ -109,9 +110,16 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             super().delete_model(model, handle_autom2m)
 
     def _remake_table(self, model: Any, *args: Any, **kwargs: Any) -> None:
-        if self.collect_sql:
-            super()._remake_table(model, *args, **kwargs)
-            return
+        was_rebuilding, self._is_rebuilding = self._is_rebuilding, True
+        try:
+            with nullcontext() if self.collect_sql else self._rebuild(model):
+                super()._remake_table(model, *args, **kwargs)
+        finally:
+            self._is_rebuilding = was_rebuilding
+
+    @contextmanager
+    def _rebuild(self, model: Any) -> Iterator[None]:
+        """Return the block of a rebuild: it is atomic, and views and other tables' triggers outlive it."""
         with (
             transaction.atomic(self.connection.alias),
             self._migration(),
@@ -119,15 +127,15 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
         ):
             # If nodes differ in the original table, they differ in the copy. The rebuild is not the cause.
             warnings.simplefilter("ignore", DeterminismWarning)
-            dependents = self._dependents(fold(strip_quotes(model._meta.db_table)))
+            dependents = self._dependents(strip_quotes(model._meta.db_table))
             for kind, name, _ in reversed(dependents):
                 self.execute(f"DROP {kind} {quote_name(name)}", None)
-            super()._remake_table(model, *args, **kwargs)
+            yield
             for _, _, sql in dependents:
                 self.execute(sql, None)
 
     def _dependents(self, table: str) -> list[tuple[str, str, str]]:
-        """Return the kind, name and SQL of all views and other tables' triggers, if one may use this table.
+        """Return the kind, name and SQL of all views and other tables' triggers. Each may use this table.
 
         SQLite renames no table while one of them names a table that is missing.
         """
@@ -137,5 +145,4 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
                 "AND tbl_name <> %s COLLATE NOCASE AND name NOT GLOB %s ORDER BY rowid",
                 [table, f"{INTERNAL_PREFIX}*"],
             )
-            found = cursor.fetchall()
-        return found if any(table in fold(sql) for _, _, sql in found) else []
+            return list(cursor.fetchall())

@@ -44,11 +44,8 @@ _DATES = {
     "week": "date({x},'-6 days','weekday 1')",
     "day": "date({x})",
 }
-_TIMES = {
-    "hour": "strftime('%%H:00:00',{x})",
-    "minute": "strftime('%%H:%%M:00',{x})",
-    "second": "strftime('%%H:%%M:%%S',{x})",
-}
+_TIME_FORMATS = {"hour": "%%H:00:00", "minute": "%%H:%%M:00", "second": "%%H:%%M:%%S"}
+_TIMES = {kind: f"strftime('{form}',{{x}})" for kind, form in _TIME_FORMATS.items()}
 # The microseconds, read from the point on. The CAST ignores an offset after the digits, such as '+02:00'.
 _FRACTION = "CAST(CAST('0'||substr({v},{point}) AS REAL)*1000000+0.0001 AS INTEGER)"
 
@@ -85,7 +82,7 @@ def truncate_to_date(kind: str, sql: str, params: tuple[object, ...], zones: Zon
 def truncate(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return the SQL for the date and time at which the year, month, ..., second begins."""
     if kind in _TIMES:
-        body = _TIMES[kind].replace("'%%H", "'%%Y-%%m-%%d %%H")
+        body = f"strftime('%%Y-%%m-%%d {_TIME_FORMATS[kind]}',{{x}})"
     else:
         body = f"({_known(_DATES, kind)}||' 00:00:00')"
     return _localized(sql, params, body, zones)

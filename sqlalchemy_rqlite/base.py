@@ -57,12 +57,12 @@ class RqliteCompiler(SQLiteCompiler):
 
     def visit_floordiv_binary(self, binary: BinaryExpression[Any], operator: Any, **kw: Any) -> str:
         """Return the SQL for `//`. The server has no FLOOR(), so a cast replaces it."""
-        text: str = super().visit_floordiv_binary(binary, operator, **kw)
-        if not text.startswith("FLOOR("):
-            return text
-        quotient = text.removeprefix("FLOOR")
-        truncated = f"CAST({quotient} AS INTEGER)"
-        return f"({truncated} - ({quotient} < {truncated}))"
+        operands = binary.left, binary.right
+        quotient = " / ".join(self.process(each, **kw) for each in operands)
+        if all(each.type._type_affinity is sqltypes.Integer for each in operands):
+            return quotient
+        truncated = f"CAST(({quotient}) AS INTEGER)"
+        return f"({truncated} - (({quotient}) < {truncated}))"
 
     def visit_between_op_binary(
         self, binary: BinaryExpression[Any], operator: Any, **kw: Any

@@ -55,7 +55,7 @@ class TableCache:
     def __init__(self, connection: Connection, names: Iterable[str] = ()) -> None:
         self.connection = connection
         self._rows: dict[tuple[str, str], list[Any]] = {}
-        self._sql: dict[str, str | None] = {}
+        self._definitions: dict[str, str | None] = {}
         if names:
             self._load(names)
 
@@ -72,10 +72,10 @@ class TableCache:
         """
         if parameters is not None:
             (name,) = parameters
-            if name not in self._sql:
+            if name not in self._definitions:
                 self._load([name])
-            if name in self._sql:
-                return Scalar(self._sql[name])
+            if name in self._definitions:
+                return Scalar(self._definitions[name])
         return self.connection.exec_driver_sql(statement, parameters)
 
     def _load(self, names: Iterable[str]) -> None:
@@ -88,12 +88,12 @@ class TableCache:
             return
         for name, sql, *lists in found:
             columns, foreign_keys, indexes = map(json.loads, lists)
-            self._sql[name] = sql
+            self._definitions[name] = sql
             self._rows["table_info", name] = self._rows["table_xinfo", name] = columns
             self._rows["foreign_key_list", name] = foreign_keys
             self._rows["index_list", name] = indexes
             for _, index, *_, index_sql, keys in indexes:
-                self._sql[index] = index_sql
+                self._definitions[index] = index_sql
                 self._rows["index_info", index] = keys
 
 

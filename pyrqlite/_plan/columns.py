@@ -10,21 +10,26 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 
+
+def _by_type(cases: str) -> str:
+    """Return the packing with these WHEN clauses. Values of other types travel as they are."""
+    return f"CASE typeof({{0}}) {cases} ELSE {{0}} END"
+
+
+_STORED_CASES = "WHEN 'blob' THEN json_array(hex({0}))"
+_EXACT_CASES = "WHEN 'text' THEN {0}||'' " + _STORED_CASES
+_HEX_CASES = "WHEN 'text' THEN json_array(hex({0}),hex('a')) " + _STORED_CASES
+
 # SQL for a value inside a JSON array; `{0}` is the value.
 #
 # An integer or NULL.
 PLAIN = "{0}"
 # A stored value: no function has made it, so SQLite does not take a text for JSON. A list of one marks a blob.
-STORED = "CASE typeof({0}) WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
+STORED = _by_type(_STORED_CASES)
 # Any value: `||''` removes the mark by which SQLite takes a text for JSON.
-EXACT = (
-    "CASE typeof({0}) WHEN 'text' THEN {0}||'' WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
-)
+EXACT = _by_type(_EXACT_CASES)
 # Any value, for texts that may be invalid UTF-8: they travel as hex too, with a letter that shows the encoding.
-HEX = (
-    "CASE typeof({0}) WHEN 'text' THEN json_array(hex({0}),hex('a')) "
-    "WHEN 'blob' THEN json_array(hex({0})) ELSE {0} END"
-)
+HEX = _by_type(_HEX_CASES)
 
 # A REAL, for a SQLite that writes only 15 digits into JSON. printf() writes enough of them, but beyond about 1e100
 # and 1e-80 the last ones are wrong. Such a number is scaled by a power of two, which loses nothing, and travels
@@ -37,6 +42,10 @@ _LONG_REAL = (
     """ WHEN abs({0})>1e-230 THEN printf('["%!0.20g",-512]',{0}*{k}*{k})"""
     """ ELSE printf('["%!0.20g",-1024]',{0}*{k}*{k}*{k}*{k}) END)"""
 ).replace("{k}", f"{2**256:.18e}")
+_WITH_LONG_REALS = {PLAIN: PLAIN} | {
+    _by_type(cases): _by_type(f"{cases} WHEN 'real' THEN {_LONG_REAL}")
+    for cases in (_STORED_CASES, _EXACT_CASES, _HEX_CASES)
+}
 
 _VERSION_QUERY = "SELECT schema_version FROM pragma_schema_version"
 SCHEMA_VERSION = f"({_VERSION_QUERY})"
@@ -46,7 +55,7 @@ _MAX_COLUMNS, MAX_ARGUMENTS = 2000, 100
 
 def with_long_reals(packing: str) -> str:
     """Return a packing that is exact even if the server's JSON functions round a REAL."""
-    return packing.replace(" ELSE ", f" WHEN 'real' THEN {_LONG_REAL} ELSE ")
+    return _WITH_LONG_REALS[packing]
 
 
 class ResultColumns(NamedTuple):

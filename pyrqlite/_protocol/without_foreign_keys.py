@@ -62,8 +62,7 @@ def write_request(items: Sequence[Item]) -> list[Item]:
 def _chained(item: Item) -> Item:
     if not isinstance(item, str):
         return [_chained(item[0]), *item[1:]]
-    end_of_comment = "\n" if "--" in item else ""
-    return f"{_IF_OK}; {item}{end_of_comment}; {_OK}"
+    return f"{_IF_OK}; {item}\n; {_OK}"  # the statement may end with a comment
 
 
 def write_answer(answer: Answer) -> Answer:

@@ -242,6 +242,12 @@ class TestFunctions:
             assert connection.scalar(select(quotient)) == left // right
             assert connection.scalar(select(sa.literal(-7) // sa.literal(2))) == -3  # as in SQLite
 
+    def test_floor_division_does_not_look_at_its_operands_text(self) -> None:
+        quotient = func.FLOOR(sa.column("x"), type_=sa.Integer) // sa.column("y", sa.Integer)
+        assert str(quotient.compile(dialect=sa.URL.create("rqlite").get_dialect()())) == (
+            "FLOOR(x) / y"
+        )
+
     def test_now_and_random_are_frozen(self, engine: Engine) -> None:
         table = Table("t", MetaData(), Column("at", sa.DateTime), Column("n", sa.BigInteger))
         with engine.begin() as connection:

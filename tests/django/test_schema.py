@@ -257,6 +257,26 @@ class TestActions:
         assert "node" not in connection.introspection.table_names()
 
 
+def test_a_view_outlives_the_rebuild_of_a_table_with_a_quote_in_its_name(tables: Any) -> None:
+    class Quoted(models.Model):
+        name = models.CharField(max_length=9)
+
+        class Meta:
+            apps = Apps()
+            app_label = "shop"
+            db_table = "a`b"
+
+    with connection.schema_editor() as editor:
+        editor.create_model(Quoted)
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE VIEW names AS SELECT name FROM `a``b`")
+        cursor.execute("INSERT INTO `a``b` VALUES (1, 'kept')")
+        new = changed(models.CharField(max_length=90, null=True), "name")
+        with connection.schema_editor() as editor:
+            editor.alter_field(Quoted, Quoted._meta.get_field("name"), new)
+        assert cursor.execute("SELECT name FROM names").fetchall() == [("kept",)]
+
+
 def test_check_warns_of_foreign_keys(tables: Any) -> None:
     found = checks.run_checks(databases=["default"], tags=[checks.Tags.database])
     enforced = tables.features.supports_foreign_keys

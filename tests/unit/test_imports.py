@@ -83,18 +83,78 @@ def test_only_one_package_sees_tokens() -> None:
         assert ".tokens" not in file.read_text(), file
 
 
-# `"x" in table.sql`, `"x" in fold(table.sql)`, `statement.text.lower()` and the like.
-_SQL_TEXT = r"(?:\.sql|(?:statement|original)\.text)"
-SEARCH = re.compile(
-    rf"(?<!for )\b\w+.? in (?:fold\()?[\w.]+{_SQL_TEXT}\)?$"
-    rf"|{_SQL_TEXT}\.(?:lower|upper|find|index|count|split|partition|replace|startswith|endswith)\(",
-    re.MULTILINE,
+PACKAGES = ("pyrqlite", "sqlalchemy_rqlite", "django_rqlite")
+TEXT_METHODS = {
+    *("startswith", "endswith", "removeprefix", "removesuffix", "partition", "rpartition"),
+    *("split", "rsplit", "splitlines", "find", "rfind", "index", "count", "replace"),
+}
+PATTERN_METHODS = {"search", "match", "fullmatch", "findall", "finditer", "sub", "subn", "split"}
+# The code for a text that is SQL, also in `fold(...)`, `str(...)` or before `.lower()` and the like.
+SQL_TEXT = re.compile(
+    r"(\w+\()*([\w.]*[._])?(sql|operation|(statement|original)\.text|_text\(\w+\))\)*"
+    r"(\.\w+\(\))*"
 )
+# The code for a piece of SQL that is looked for. A keyword alone is a member of a set in a tree.
+SQL_PIECE = re.compile(r"""f?['"](--.|.*\b[A-Z]{4,}( [A-Z]{2}|\(| ['"]$).*)""")
+
+
+def searches_of_sql(code: str) -> list[str]:
+    """The expressions that look for something in SQL, or for SQL in something."""
+    found = []
+    for node in ast.walk(ast.parse(code)):
+        match node:
+            case ast.Compare(piece, [ast.In() | ast.NotIn()], [text]):
+                texts, pieces = [text], [piece]
+            case ast.Call(ast.Attribute(owner, method), arguments):
+                texts, pieces = [], []
+                if method in TEXT_METHODS:
+                    texts, pieces = [owner], arguments[:1]
+                if method in PATTERN_METHODS:
+                    texts += arguments[-1:]
+            case _:
+                continue
+        if any(SQL_TEXT.fullmatch(ast.unparse(each)) for each in texts) or any(
+            SQL_PIECE.fullmatch(ast.unparse(each)) for each in pieces
+        ):
+            found.append(ast.unparse(node))
+    return found
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "table in fold(sql)",
+        "'x' not in table.sql.lower()",
+        "text.startswith('FLOOR(')",
+        "str(sql).startswith(prefix)",
+        "statement.text.partition(' ')",
+        "'(WITH ' in found",
+        "'--' in item",
+        "packing.replace(' ELSE ', other)",
+        "TOKEN.findall(sql)",
+        "re.sub('a', 'b', index_sql)",
+    ],
+)
+def test_a_search_of_sql_is_found(code: str) -> None:
+    assert searches_of_sql(code) == [code]
+
+
+# The searches that remain. The list must be exact, so it cannot hide a new one.
+KNOWN_SEARCHES = {
+    # The driver's own first statement, which no text of a program can begin with.
+    "pyrqlite/_engine/dry_run.py": 1,
+    # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
+    "django_rqlite/bindings.py": 4,
+    # Django's introspection parses definitions itself, and needs them shorter.
+    "django_rqlite/introspection.py": 1,
+}
 
 
 def test_only_one_package_searches_sql() -> None:
-    others = {*files("pyrqlite")} - {*files("pyrqlite/_sql")}
-    assert [named(file) for file in others if SEARCH.search(file.read_text())] == []
+    others = {file for package in PACKAGES for file in files(package)} - {*files("pyrqlite/_sql")}
+    found = {named(file): searches_of_sql(file.read_text()) for file in others}
+    found = {name: searches for name, searches in found.items() if searches}
+    assert {name: len(searches) for name, searches in found.items()} == KNOWN_SEARCHES, found
 
 
 def test_driver_starts_the_embedded_server_only_when_asked() -> None:
@@ -125,7 +185,7 @@ def test_nothing_imports_the_layer_for_version_2() -> None:
     layer = {f"pyrqlite.{name}" for name in names}
     users = {
         named(file)
-        for package in ("pyrqlite", "sqlalchemy_rqlite", "django_rqlite")
+        for package in PACKAGES
         for file in files(package)
         if any(module in layer for module, _ in imports(file))
     }
