@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import NamedTuple
 
 from pyrqlite import INTERNAL_PREFIX
+from pyrqlite._cluster.discovery import LEADER_READ
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from tests.plain_http import send_once
 
@@ -127,12 +128,21 @@ class Proxy:
             protocol_version = "HTTP/1.1"
             timeout = SECONDS
 
+            def do_GET(self) -> None:
+                """Answer heartbeats, or the driver gives up a request whose act takes some seconds."""
+                # With a list of nodes the driver would go around the proxy.
+                self.send_response(200 if self.path.startswith("/readyz") else 501)
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["content-length"]))
                 headers = {"Content-Type": self.headers["content-type"]}
                 step = step_of(self.path, body)
                 message = Message(step, "POST", self.path, headers, body, self.connection)
-                reply = proxy.reply(message)
+                # The watchdog's reads depend on time, so they are neither counted nor given to an act.
+                is_watchdog = body == LEADER_READ.body
+                reply = forward(proxy, message) if is_watchdog else proxy.reply(message)
                 with contextlib.suppress(OSError):
                     self.wfile.write(reply.data)
                 self.close_connection = not reply.keep
