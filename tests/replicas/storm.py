@@ -16,6 +16,7 @@ import pyrqlite
 from pyrqlite import (
     Connection,
     IntegrityError,
+    NotSupportedError,
     OperationalError,
     OutcomeUnknownError,
     ProgrammingError,
@@ -70,6 +71,8 @@ INVARIANTS = {
     "SELECT count(*) FROM purchase WHERE member NOT IN (SELECT id FROM member)": (0,),
     "PRAGMA integrity_check": ("ok",),
 }
+# How the driver's warning and its error begin, if a transaction reads the counters after its own hit.
+PROVISIONAL = "counter.changed may hold a time"
 EXACT_WRITER = 1  # repeats commits whose answers were lost
 
 Action = Callable[[Connection, random.Random], object]
@@ -347,8 +350,14 @@ class Storm:
 
         def body(connection: Connection) -> None:
             ids.append(f"{name}.{len(ids)}")
-            for action in actions:
-                action(connection, chance)
+            for place, action in enumerate(actions):
+                try:
+                    action(connection, chance)
+                except NotSupportedError as error:
+                    # After a hit, the time of its trigger is not final. The transaction goes on.
+                    if _hit not in actions[:place] or not str(error).startswith(PROVISIONAL):
+                        raise
+                    self.tally.counts["provisional reads refused"] += 1
             connection.execute("INSERT INTO done VALUES (?)", (ids[-1],))
 
         try:

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite.admin import verify
 from tests.replicas.nodes import contents, differing_tables, replay, rows, settle
-from tests.replicas.storm import CLOCKED_TABLES, INVARIANTS, Storm
+from tests.replicas.storm import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, Storm
 from tests.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -22,6 +22,7 @@ from tests.rqlited import (
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
+    pytest.mark.filterwarnings(f"ignore:{PROVISIONAL}:pyrqlite.ProvisionalValueWarning"),
 ]
 
 SECONDS = float(os.environ.get("PYRQLITE_STORM_SECONDS", "10"))

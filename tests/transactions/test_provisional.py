@@ -70,6 +70,13 @@ def test_a_whole_row_comes_with_a_warning(one: Connection, columns: str) -> None
     one.commit()
 
 
+def test_a_view_uses_all_its_columns(one: Connection) -> None:
+    one.execute(UPDATE)
+    with pytest.warns(ProvisionalValueWarning, match=r"post\.updated_at"):
+        assert query(one, "SELECT id FROM recent ORDER BY id") == [(1,), (2,)]
+    one.commit()
+
+
 def test_other_rows_columns_and_tables_are_final(one: Connection) -> None:
     for key in (1, 2):
         assert query(one, "SELECT updated_at FROM post WHERE id = ?", key) == [("old",)]
