@@ -9,7 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from configparser import ConfigParser
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -20,7 +20,7 @@ from pyrqlite.local_cluster import LocalCluster
 from tests.docs.examples import blocks
 from tests.docs.pages import Reader, Step, reader, steps
 from tests.docs.test_examples import CLUSTER_TASKS, PAGES, PROGRAMS, ROOT, TASKS
-from tests.rqlited import wait_until
+from tests.rqlited import RqlitedError, wait_until
 
 ALL_PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 
@@ -222,4 +222,12 @@ def test_harlequin(follower: Reader, tmp_path: Path) -> None:
         )
     follower.stack.callback(process.wait)
     follower.stack.callback(process.kill)
-    wait_until(lambda: b"account" in screen.read_bytes(), what="the table on the screen")
+    # Its first start compiles hundreds of modules. On a busy machine that alone takes half a minute.
+    with suppress(RqlitedError):  # the assertion shows the screen
+        wait_until(
+            lambda: process.poll() is not None or b"account" in screen.read_bytes(),
+            what="the table on the screen",
+            seconds=240,
+        )
+    shown = screen.read_text(errors="replace")
+    assert "account" in shown, shown[-5000:]
