@@ -110,7 +110,7 @@ class BaseConnection(Generic[R]):
         Then, or with `check_foreign_keys`, the commit raises IntegrityError if any row violates a foreign key.
 
         If the rest of the transaction reads a whole table, or uses the rows of one that it alters, all other
-        writers wait until its end, for at most ten seconds.
+        writers wait until its end. After their `lock_timeout` they raise OperationalError.
 
         The block itself sends nothing, so it is a plain `with` in asyncio too.
         """

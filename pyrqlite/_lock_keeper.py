@@ -11,9 +11,12 @@ import threading
 import time
 from dataclasses import replace
 
+from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.send import logger
 from pyrqlite._engine.database import Database
+from pyrqlite._engine.holds import RENEWAL_SECONDS, renew_lease
 from pyrqlite._engine.session import ConnectionState, Session
+from pyrqlite._engine.transaction.lock_queue import LEASE
 from pyrqlite._engine.transaction.locks import answer_challenges, release_locks
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._runner import run
@@ -77,12 +80,21 @@ def _collect_garbage() -> float:
 def keep_locks(session: Session, holders: set[str]) -> Flow[bool]:
     """Answer for those of these holders that live, and delete the tickets of the others.
 
-    Returns whether another process waits for one of them.
+    Also renew the lease of a migration. Returns whether another process may wait for one of them.
     """
     queue = session.database.locks
     for holder in holders:
         if not queue.is_alive(holder):
             queue.abandon(holder)
+    if not queue.is_wanted(LEASE):
+        return (yield from _keep_tickets(session, holders))
+    yield from renew_lease(session)
+    yield from with_deadline(_keep_tickets(session, holders), RENEWAL_SECONDS)
+    return True
+
+
+def _keep_tickets(session: Session, holders: set[str]) -> Flow[bool]:
+    queue = session.database.locks
     kept = holders & queue.kept()
     is_challenged = bool(kept) and (yield from answer_challenges(session, kept))
     if holders & queue.abandoned:

@@ -150,7 +150,7 @@ class Options(Generic[R]):
         _seconds,
     )
     lock_timeout: float | None = _option(
-        "How many seconds a transaction waits for a lock; None: as many as `timeout`.",
+        "How many seconds to wait for a lock or a migration; None: as many as `timeout`.",
         None,
         _seconds,
     )

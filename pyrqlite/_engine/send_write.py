@@ -7,7 +7,7 @@ What the driver repeats, beyond a single request (which `_cluster/send.py` sends
                                                                 again with its key
                                                                 else: OutcomeUnknownError         never
     a driver's table is missing    no such table                creates it, sends again           once
-    a client holds up all writes   the note of the write fails  waits, ends a hold that is old    until it ends
+    a client holds up all writes   the note of the write fails  waits, ends a hold that is old    for `lock_timeout`
     the schema is newer            NewerError                   loads it, prepares again          always
     a table or column is missing   no such table, column        the same: the schema may be old   once
     a reserved row key is taken    KeyTakenError                reserves others, prepares again   always
@@ -29,6 +29,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import Retries
+from pyrqlite._engine.holds import wait_for_hold
 from pyrqlite._engine.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._engine.session import (
     PendingWrite,
@@ -46,7 +47,7 @@ from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol import without_foreign_keys
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
-from pyrqlite._transport.io import Flow, Interrupted, RequestKind, Sleep
+from pyrqlite._transport.io import Flow, Interrupted, RequestKind
 from pyrqlite.errors import (
     Attempt,
     DatabaseError,
@@ -57,10 +58,6 @@ from pyrqlite.errors import (
 )
 
 T = TypeVar("T")
-
-_HOLD_PAUSE_SECONDS, _LONGEST_HOLD_PAUSE_SECONDS = 0.02, 0.25
-# A client that holds up all writes for longer may be gone.
-_HOLD_SECONDS = 0.5
 
 
 def send_write(
@@ -114,7 +111,7 @@ def send_write(
             yield from _create_write_tables(session)
             has_created = True
         except _HeldError:
-            yield from _wait_for_hold(session, time.monotonic() - began)
+            yield from wait_for_hold(session, time.monotonic() - began)
         except _NodeFailedError as failed:
             yield from _move_clock(session)
             raise failed.error from None
@@ -123,15 +120,6 @@ def send_write(
             if error is not None and _may_be_applied_elsewhere(error):
                 yield from _move_clock(session)
             return answer
-
-
-def _wait_for_hold(session: Session, waited: float) -> Flow[None]:
-    """Pause, and end the hold if its time is up. The holder's clock may be ahead, so there is a longest wait."""
-    yield Sleep(min(max(waited / 4, _HOLD_PAUSE_SECONDS), _LONGEST_HOLD_PAUSE_SECONDS))
-    if waited > versions.LONGEST_HOLD_SECONDS:
-        yield from send_repeatable(session, [versions.END_HOLD])
-    elif waited > _HOLD_SECONDS:
-        yield from send_repeatable(session, [versions.end_old_hold(session.database.clock.next())])
 
 
 def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:

@@ -165,6 +165,14 @@ class Session:
         return self.pipelines > 0
 
 
+def lock_timeout(session: Session) -> float | None:
+    """Return how many seconds the connection waits for a lock."""
+    for seconds in (session.state.lock_timeout, session.options.lock_timeout):
+        if seconds is not None:
+            return seconds
+    return session.options.timeout
+
+
 def send_statements(
     session: Session,
     endpoint: Endpoint,

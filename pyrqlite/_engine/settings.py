@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import CallOptions, Outcome, Session
-from pyrqlite._engine.transaction.locks import lock_timeout
+from pyrqlite._engine.session import CallOptions, Outcome, Session, lock_timeout
 from pyrqlite._sql import tree
 from pyrqlite._sql.like import with_case_sensitive_like
 from pyrqlite._sql.pragma import (

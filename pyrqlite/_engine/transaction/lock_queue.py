@@ -24,6 +24,8 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 
 WHOLE_DATABASE = "*"
+# A migration has this name in the queue of its process, and no ticket: see `_engine/holds.py`.
+LEASE = frozenset({"="})
 _MOST_FIRST = 1000
 _CHALLENGE = f"{INTERNAL_PREFIX}challenge"
 _IS_CHALLENGE = f"name BETWEEN '{_CHALLENGE} ' AND '{_CHALLENGE}!'"

@@ -15,9 +15,17 @@ from contextlib import suppress
 from typing import TypeVar
 
 from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._engine.holds import LEASE_SECONDS, begin_hold
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.send_write import retry_missing_table
-from pyrqlite._engine.session import Outcome, Session, send_query, send_repeatable, send_statements
+from pyrqlite._engine.session import (
+    Outcome,
+    Session,
+    lock_timeout,
+    send_query,
+    send_repeatable,
+    send_statements,
+)
 from pyrqlite._engine.transaction import lock_queue, versions
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._protocol.endpoints import QUERY, REQUEST
@@ -107,14 +115,6 @@ class _LockTimer:
         return result
 
 
-def lock_timeout(session: Session) -> float | None:
-    """Return how many seconds the connection waits for a lock."""
-    for seconds in (session.state.lock_timeout, session.options.lock_timeout):
-        if seconds is not None:
-            return seconds
-    return session.options.timeout
-
-
 class Lock:
     """The one lock of a transaction. It saves conflicts; the commit is validated with or without it."""
 
@@ -127,13 +127,24 @@ class Lock:
         self._optional_since: float | None = None
         # It has made all other writers wait, also those that ask for no lock.
         self.has_hold = False
+        # Its name in the queue of this process, while the keeper renews its hold.
+        self._lessee: str | None = None
 
-    def hold(self, seconds: int = 0) -> Flow[None]:
-        """Make all other writers wait until `release`, but at most a second longer than this."""
+    def hold(self) -> Flow[None]:
+        """Make all other writers wait until `release`, but at most for a second."""
         self.has_hold, self._session.has_abandoned_hold = True, False
-        until = self._session.database.clock.next() + seconds * 1_000_000
-        with suppress(OperationalError):  # it only saves conflicts
-            yield from send_repeatable(self._session, [versions.hold(until)])
+        yield from begin_hold(self._session, 0)
+
+    def lease(self) -> Flow[None]:
+        """Make all other writers wait until `release`, as long as the connection lives."""
+        session = self._session
+        if session.mode.like_sqlite3:  # later, a writer that waits for the hold might have it
+            yield from self.acquire(frozenset({lock_queue.WHOLE_DATABASE}))
+        self.has_hold, session.has_abandoned_hold = True, False
+        self._lessee = lock_queue.new_holder()
+        session.database.locks.join(lock_queue.LEASE, self._lessee, session.is_alive)
+        session.start_keeper(session)
+        yield from begin_hold(session, LEASE_SECONDS)
 
     def acquire(self, names: frozenset[str], *, is_optional: bool = False) -> Flow[None]:
         """Wait until nobody else holds a lock of these names.
@@ -246,6 +257,9 @@ class Lock:
         """Give the lock up without a request. The next `release_locks` deletes its tickets."""
         if self.has_hold:
             self.has_hold, self._session.has_abandoned_hold = False, True
+        if self._lessee is not None:
+            self._session.database.locks.leave(self._lessee)
+            self._lessee = None
         self._abandon_tickets()
 
     def _abandon_tickets(self) -> None:

@@ -95,7 +95,8 @@ class _Read:
     def run(self, options: CallOptions) -> Flow[Outcome]:
         """Return its rows, and record them or its error."""
         session, transaction, prepared = self._session, self._transaction, self._prepared
-        if prepared.original.locks:
+        # During a hold, the lock may belong to a writer that waits for this transaction.
+        if prepared.original.locks and not transaction.lock.has_hold:
             # All readers of a table share these regions. Those of other rows need not wait.
             shared = {each for each in self._access.read_set if each.is_unspecified_rows}
             yield from transaction.lock.acquire(self._access.read_set - shared)

@@ -26,7 +26,6 @@ from pyrqlite._engine.transaction.migration import Migration
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.reflection import Reflection
 from pyrqlite._engine.transaction.steps import Write, conflict
-from pyrqlite._engine.transaction.versions import LONGEST_HOLD_SECONDS
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -353,7 +352,7 @@ class Transaction:
         if self.migration is None or before is None or self.lock.has_hold:
             return
         if self.migration.needs_hold(plan, before):
-            yield from self.lock.hold(LONGEST_HOLD_SECONDS)
+            yield from self.lock.lease()
             if self.history.workspace is not None:  # it lacks what others have written until now
                 yield from self.abort_on_conflict(self.history.workspace.refresh())
 

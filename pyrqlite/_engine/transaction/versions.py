@@ -117,8 +117,6 @@ _NEWER = one_line(f"""
 """)
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
-# No write waits longer for a migration.
-LONGEST_HOLD_SECONDS = 10
 
 
 class Clock:
@@ -237,9 +235,14 @@ def hold(until: int) -> Item:
     return item(f"REPLACE INTO {VERSIONS} VALUES ('{_HOLD_NAME}', ?)", [until])
 
 
-def end_old_hold(now: int) -> Item:
-    """Return the statement that ends a hold whose time is up."""
-    return item(f"{END_HOLD} AND n <= ?", [now])
+def extend_hold(until: int) -> Item:
+    """Return the statement that extends a hold. If it arrives after END_HOLD, it does nothing."""
+    return item(f"UPDATE {VERSIONS} SET n = max(n, ?) WHERE name = '{_HOLD_NAME}'", [until])
+
+
+def end_old_hold(now: int, latest: int) -> Item:
+    """Return the statement that ends a hold whose time is up, or that would last beyond `latest`."""
+    return item(f"{END_HOLD} AND (n <= ? OR n > ?)", [now, latest])
 
 
 def name_database(number: int) -> Item:

@@ -180,16 +180,16 @@ class TestCommit:
         assert [sent.own_statements for sent in nodes.sent] == [[UPDATE]] * 3
         assert len(nodes.slept) == 2
 
-    @pytest.mark.parametrize(("waited", "end"), [(1, f"{END_HOLD} AND n <= ?"), (11, END_HOLD)])
+    @pytest.mark.parametrize("waited", [1, 11])
     def test_ends_the_hold_of_a_migration_only_when_it_is_old(
-        self, made: Session, monkeypatch: pytest.MonkeyPatch, waited: int, end: str
+        self, made: Session, monkeypatch: pytest.MonkeyPatch, waited: int
     ) -> None:
         clock = SimpleNamespace(monotonic=iter([0, waited]).__next__)
         monkeypatch.setattr("pyrqlite._engine.send_write.time", clock)
         nodes = Nodes(HELD, applied(), applied(WROTE))
         nodes.play(commit_open(made))
         [sent] = nodes.sent[1].statements
-        assert (sent if isinstance(sent, str) else sent[0]) == end
+        assert sent[0] == f"{END_HOLD} AND (n <= ? OR n > ?)"
 
     @pytest.mark.parametrize("text", ["UNIQUE constraint failed: t.a", "no such table: t"])
     def test_write_that_fails_now_is_a_conflict(self, text: str, made: Session) -> None:

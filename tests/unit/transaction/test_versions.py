@@ -86,9 +86,9 @@ def test_writes_wait_while_there_is_a_hold(database: Database) -> None:
 
 def test_a_hold_is_old_when_its_time_is_up(database: Database) -> None:
     database.ask(versions.hold(10))
-    database.ask(versions.end_old_hold(9))
+    database.ask(versions.end_old_hold(9, 10))
     assert "=" in times(database)
-    database.ask(versions.end_old_hold(10))
+    database.ask(versions.end_old_hold(10, 10))
     assert "=" not in times(database)
 
 

@@ -1,0 +1,64 @@
+"""Holds: one transaction makes all other writers wait. A hold only saves conflicts, so to lose it is safe.
+
+It is a row of the version table with the time of its end. That of a commit is over in a moment. That of a migration
+is a *lease*: its process renews it, so it lasts until the transaction ends, or `LEASE_SECONDS` after the process.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._engine.session import Session, lock_timeout, send_repeatable
+from pyrqlite._engine.transaction import versions
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._transport.io import Flow, Sleep
+from pyrqlite.errors import OperationalError
+
+# Longer than an election, during which nobody can renew it.
+LEASE_SECONDS = 10
+# A slow statement of the migration delays all answers. If the process does not wait for them, each write of another
+# client still follows a recent renewal in the log.
+RENEWAL_SECONDS = 2.0
+_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 0.02, 0.25
+# A commit that holds up all writes for longer may be gone.
+_COMMIT_SECONDS = 0.5
+# Even with a `lock_timeout` of 0 a write waits for a commit.
+_SHORTEST_WAIT_SECONDS = 2.0
+
+
+def _time_in(session: Session, seconds: int) -> int:
+    return session.database.clock.next() + seconds * 1_000_000
+
+
+def begin_hold(session: Session, seconds: int) -> Flow[None]:
+    """Make all other writers wait, but at most a second longer than this."""
+    with suppress(OperationalError):  # it only saves conflicts
+        yield from send_repeatable(session, [versions.hold(_time_in(session, seconds))])
+
+
+def renew_lease(session: Session) -> Flow[None]:
+    """Extend the hold of a migration, unless it has ended."""
+    renewal = versions.extend_hold(_time_in(session, LEASE_SECONDS))
+    with suppress(OperationalError):  # the next renewal comes in time
+        yield from with_deadline(send_repeatable(session, [renewal]), RENEWAL_SECONDS)
+
+
+def wait_for_hold(session: Session, waited: float) -> Flow[None]:
+    """Pause a write that has `waited` for so many seconds, and end the hold if its time is up.
+
+    Raises OperationalError, "database is locked", after `lock_timeout`.
+    """
+    timeout = lock_timeout(session)
+    if timeout is not None and waited > max(timeout, _SHORTEST_WAIT_SECONDS):
+        error = statement_error("database is locked")  # programs compare the complete text
+        error.add_note(
+            f"A migration or a long commit made all writers wait for longer than lock_timeout, {timeout} s. "
+            "Nothing was written. Write again after it has ended, or raise lock_timeout."
+        )
+        raise error
+    yield Sleep(min(max(waited / 4, _PAUSE_SECONDS), _LONGEST_PAUSE_SECONDS))
+    if waited > _COMMIT_SECONDS:
+        # If the holder's clock was far ahead, its lease would outlast its process for as long.
+        latest = _time_in(session, 3 * LEASE_SECONDS)
+        yield from send_repeatable(session, [versions.end_old_hold(_time_in(session, 0), latest)])

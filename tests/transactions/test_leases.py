@@ -1,0 +1,145 @@
+"""Other writers wait as long as a migration lives, and no longer.
+
+Connections with different `max_redirects` share nothing, like those of two processes. Time passes only when a
+writer sleeps: then the end of the hold comes nearer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+
+import pytest
+
+from pyrqlite import Connection, OperationalError, _lock_keeper
+from pyrqlite._engine import holds
+from pyrqlite._engine.session import send_repeatable
+from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._runner import run
+from pyrqlite._transport.io import Sleep
+from tests.transactions.clients import Connect, query
+from tests.worlds import SYNC, World
+
+INSERT = "INSERT INTO t(a) VALUES (1)"
+HOLD = f"SELECT n FROM {VERSIONS} WHERE name = '='"
+
+
+class Clock:
+    """The time of writers. Each pause takes two seconds, and ends with `each_round`."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.now = 0
+        self.each_round: Callable[[], object] = lambda: None
+        self._connection = connection
+
+    def move_hold(self, seconds: int) -> None:
+        move = f"UPDATE {VERSIONS} SET n = n + {seconds * 1_000_000} WHERE name = '='"
+        self._connection.run(send_repeatable(self._connection.session, [move]))
+
+    def sleep(self, seconds: float) -> Sleep:
+        self.now += 2
+        self.move_hold(-2)
+        self.each_round()
+        return Sleep(0)
+
+
+@pytest.fixture
+def world() -> World:
+    return SYNC
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch, other: Connection) -> Clock:
+    made = Clock(other)
+    times = SimpleNamespace(monotonic=lambda: made.now)
+    monkeypatch.setattr("pyrqlite._engine.send_write.time", times)
+    monkeypatch.setattr(holds, "Sleep", made.sleep)
+    return made
+
+
+def keep(connection: Connection) -> None:
+    """Run one round of the keeper of this connection's process."""
+    session = connection.session
+    flow = _lock_keeper.keep_locks(session, session.database.locks.holders())
+    run(flow, session.cluster.transport.send)
+
+
+def fill(connection: Connection) -> None:
+    connection.execute(INSERT)
+    connection.commit()
+    with connection.migration():
+        connection.execute("ALTER TABLE t ADD COLUMN c")
+    connection.execute("UPDATE t SET c = a")
+
+
+@pytest.mark.parametrize("process", [-1, 8], ids=["same process", "other process"])
+def test_a_writer_waits_for_a_long_migration(
+    one: Connection, connect: Connect, clock: Clock, process: int
+) -> None:
+    writer = connect(autocommit=True, max_redirects=process)
+    fill(one)
+    clock.each_round = lambda: keep(one) if clock.now < 30 else one.commit()
+    writer.execute(INSERT)
+    assert clock.now == 30
+    assert query(writer, "SELECT a, c FROM t") == [(1, 1), (1, None)]
+    assert not one.session.database.locks.holders()
+
+
+@pytest.mark.parametrize("exactly_once", [False, True])
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_a_writer_gives_up_after_its_lock_timeout(
+    one: Connection, connect: Connect, clock: Clock, autocommit: bool, exactly_once: bool
+) -> None:
+    writer = connect(
+        autocommit=autocommit, exactly_once=exactly_once, lock_timeout=15, max_redirects=8
+    )
+    writer.execute("INSERT INTO u(name) VALUES ('first')")
+    writer.commit()
+    fill(one)
+    clock.each_round = lambda: keep(one)
+    with pytest.raises(OperationalError, match=r"(?s)database is locked.*A migration"), writer:
+        writer.execute(INSERT)
+    assert clock.now == 16
+    one.commit()
+    assert query(one, "SELECT a, c FROM t") == [(1, 1)]
+
+
+@pytest.mark.parametrize("ahead", [0, 3600], ids=["same clocks", "its clock was ahead"])
+def test_the_hold_of_a_lost_connection_ends(
+    one: Connection, connect: Connect, clock: Clock, ahead: int
+) -> None:
+    is_alive = [True]
+    one.session.is_alive = lambda: is_alive[0]
+    fill(one)
+    clock.move_hold(ahead)
+    is_alive[0] = False
+    clock.each_round = lambda: keep(one)
+    connect(autocommit=True, max_redirects=8).execute(INSERT)
+    assert clock.now <= holds.LEASE_SECONDS + 2
+
+
+def test_a_late_renewal_begins_no_hold(one: Connection) -> None:
+    fill(one)
+    assert query(one, HOLD)
+    one.rollback()
+    one.run(holds.renew_lease(one.session))
+    assert not query(one, HOLD)
+
+
+def test_it_does_not_wait_for_a_writer_that_it_holds_up(connect: Connect) -> None:
+    migration, writer = connect(lock_timeout=0), connect()
+    fill(migration)
+    writer.execute("SELECT n FROM u WHERE id = 1 FOR UPDATE")
+    migration.execute("SELECT n FROM u WHERE id = 1 FOR UPDATE")
+    migration.commit()
+
+
+def test_like_sqlite3_it_has_the_lock_before_the_hold(connect: Connect) -> None:
+    migration = connect(isolation_level="")
+    with migration.migration():
+        pass
+    migration.execute("SELECT * FROM t")
+    with pytest.raises(OperationalError, match="database is locked"):
+        connect(isolation_level="", lock_timeout=0).execute(INSERT)
+    migration.execute("UPDATE t SET a = 2")
+    migration.commit()
