@@ -286,14 +286,24 @@ class RqliteDialect(Reflection):
         self, cursor: DBAPICursor, statement: str, parameters: Any, context: Any = None
     ) -> None:
         """Run a statement. The steps of Alembic's batch mode wait for the commit."""
-        if context is not None and (context.isddl or context.isinsert):
-            connection, element = context.root_connection, context.compiled.statement
-            if is_step(connection, element):
+        if context is not None:
+            connection, element = context.root_connection, None
+            if context.isddl or context.isinsert:
+                element = context.compiled.statement
+            if element is not None and is_step(connection, element):
                 with step(connection, element):
                     cursor.execute(statement, parameters)
                 return
-            note_migration(connection, element)
+            note_migration(connection, element, statement)
         cursor.execute(statement, parameters)
+
+    def do_executemany(
+        self, cursor: DBAPICursor, statement: str, parameters: Any, context: Any = None
+    ) -> None:
+        """Run a statement for each row of parameters."""
+        if context is not None:
+            note_migration(context.root_connection, None, statement)
+        cursor.executemany(statement, parameters)
 
     def do_execute_no_params(
         self, cursor: DBAPICursor, statement: str, context: Any = None

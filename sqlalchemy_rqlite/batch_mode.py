@@ -1,11 +1,13 @@
-"""Run Alembic's batch mode as a migration of the driver.
+"""Run Alembic's revisions and its batch mode as migrations of the driver.
 
-Alembic creates a table, copies the rows, drops the old table and renames the new one. These steps have to be one
-transaction in every mode. Else the rows that others insert after the copy would be lost.
+In batch mode Alembic creates a table, copies the rows, drops the old table and renames the new one. These steps
+have to be one transaction in every mode. Else the rows that others insert after the copy would be lost.
 """
 
 from __future__ import annotations
 
+import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -20,6 +22,8 @@ _PREFIX = "_alembic_tmp_"
 _LONGEST_NAME = 50  # Alembic cuts the name of the new table there
 # In `Connection.info`, while the new table has its temporary name: that name, and whether the last step commits.
 _REBUILD = "rqlite_rebuild"
+_ALWAYS_OPEN = ("SERIALIZABLE", "READ COMMITTED")
+_WRITE = re.compile(r"(?>\s|--.*|/\*[\s\S]*?\*/)*(INSERT|UPDATE|DELETE|REPLACE)\b", re.IGNORECASE)
 
 
 def is_step(connection: Connection, statement: object) -> bool:
@@ -32,14 +36,34 @@ def is_step(connection: Connection, statement: object) -> bool:
     )
 
 
-def note_migration(connection: Connection, statement: object) -> None:
-    """Tell the driver that the transaction is a migration, if the statement is an ALTER TABLE of Alembic."""
+def note_migration(connection: Connection, statement: object, text: str) -> None:
+    """Tell the driver that the transaction is a migration, if Alembic runs the statement."""
+    is_alter = type(statement).__module__.startswith("alembic.")
+    if not (is_alter or _is_in_revision(connection, text)):
+        return
     driver: Any = connection.connection.driver_connection
-    if type(statement).__module__.startswith("alembic.") and (
-        driver.in_transaction or not _commits_ddl(connection)
-    ):
+    # The block begins a transaction. With the levels of `sqlite3`, a read or a PRAGMA must not do that.
+    begins = is_alter or driver.isolation_level in _ALWAYS_OPEN or _WRITE.match(text)
+    if driver.in_transaction or (begins and not _commits_ddl(connection)):
         with driver.migration():
             pass
+
+
+def _is_in_revision(connection: Connection, text: str) -> bool:
+    """Return whether `alembic.op` uses this connection now. To read the version need not stop other writers."""
+    op = sys.modules.get("alembic.op")
+    if op is None:
+        return False
+    try:
+        context = op.get_context()
+    except (NameError, AttributeError):  # before and after a migration
+        return False
+    # After a revision has failed, `op` keeps its context. Only `alembic.context` shows that the command has ended.
+    return (
+        context.connection is connection
+        and context.config is getattr(sys.modules["alembic.context"], "config", None)
+        and context.version_table not in text
+    )
 
 
 def _commits_ddl(connection: Connection) -> bool:

@@ -1,0 +1,109 @@
+"""Alembic's commands beside a writer: it waits for a revision that uses rows, and for nothing else."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing
+from pathlib import Path
+
+import pytest
+from alembic import command
+from alembic.config import Config
+from alembic.util import CommandError
+from sqlalchemy import Connection, NullPool, create_engine
+
+import pyrqlite
+from tests.busy_writer import Traffic, busy_writer
+from tests.servers import RunningServer
+
+ENV = """
+import sqlalchemy as sa
+from alembic import context
+tables = sa.MetaData()
+sa.Table("sale", tables, sa.Column("id", sa.Integer, primary_key=True), sa.Column("note", sa.Text))
+context.configure(connection=context.config.attributes["connection"], target_metadata=tables)
+with context.begin_transaction():
+    context.run_migrations()
+"""
+STEPS = {
+    "update": "op.execute('-- all rows\\nUPDATE sale SET note = upper(note)')",
+    "many": "op.get_bind().exec_driver_sql('UPDATE sale SET note = upper(note) WHERE id > ?', [(0,), (1,)])",
+    "read": "op.get_bind().exec_driver_sql('SELECT * FROM sale').all()",
+    "one": "op.execute('UPDATE sale SET note = upper(note) WHERE id = 1')",
+    "add": "op.add_column('sale', sa.Column('new', sa.Integer))",
+    "rebuild": "with op.batch_alter_table('sale') as table: table.alter_column('note', nullable=False)",
+    "pragma": "op.execute('PRAGMA foreign_keys = OFF')",
+    "fail": "1 / 0",
+}
+Writer = Callable[[], AbstractContextManager[Traffic]]
+
+
+@pytest.fixture(params=["rqlite", "sqlite+rqlite"])
+def connection(request: pytest.FixtureRequest, server: RunningServer) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as setup:
+        setup.executescript(
+            "CREATE TABLE sale (id INTEGER NOT NULL PRIMARY KEY, note TEXT); INSERT INTO sale VALUES (1, 'tea')"
+        )
+    url = server.url.replace("http", request.param, 1)
+    with create_engine(url, poolclass=NullPool).connect() as opened:
+        yield opened
+
+
+@pytest.fixture
+def writer(monkeypatch: pytest.MonkeyPatch, server: RunningServer) -> Writer:
+    return lambda: busy_writer(monkeypatch, server.url, "INSERT INTO sale (note) VALUES (?)", True)
+
+
+def project(folder: Path, connection: Connection, steps: str) -> Config:
+    """Return a project whose first revision is applied. The second has these steps."""
+    (folder / "env.py").write_text(ENV)
+    (folder / "versions").mkdir()
+    body = "\n    ".join(STEPS[step] for step in steps.split())
+    for name, before, code in ("a", None, "pass"), ("b", "a", body):
+        (folder / "versions" / f"{name}.py").write_text(
+            "import sqlalchemy as sa\nfrom alembic import op\n"
+            f"revision, down_revision = {name!r}, {before!r}\ndef upgrade():\n    {code}\n"
+        )
+    config = Config(attributes={"connection": connection})
+    config.set_main_option("script_location", str(folder))
+    command.upgrade(config, "a")
+    connection.commit()
+    return config
+
+
+@pytest.mark.parametrize("steps", ["update", "update add", "many rebuild", "read one rebuild"])
+def test_rows_are_used_before_the_first_alter(
+    tmp_path: Path, connection: Connection, writer: Writer, steps: str
+) -> None:
+    config = project(tmp_path, connection, steps)
+    with writer() as traffic:
+        command.upgrade(config, "b")
+    assert traffic.holds == 1
+    assert traffic.count("INSERT INTO _alembic_tmp_") == ("rebuild" in steps)
+    notes = connection.exec_driver_sql("SELECT note FROM sale ORDER BY id").scalars().all()
+    assert (notes[0], len(notes)) == ("TEA", 1 + traffic.inserts)
+
+
+def test_nobody_waits_for_questions_and_rebuilds(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "pragma rebuild")
+    with writer() as traffic:
+        command.current(config)
+        connection.commit()
+        command.upgrade(config, "b")
+        with pytest.raises(CommandError, match="New upgrade operations"):
+            command.check(config)
+        connection.commit()
+    assert (traffic.holds, traffic.count("INSERT INTO _alembic_tmp_")) == (0, 1)
+
+
+def test_after_a_failed_revision_the_connection_is_an_ordinary_one(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "update fail")
+    with writer() as traffic:
+        with pytest.raises(ZeroDivisionError):
+            command.upgrade(config, "b")
+        connection.exec_driver_sql("SELECT * FROM sale").all()
+        assert (traffic.holds, traffic.is_held) == (1, False)
