@@ -15,7 +15,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.statement import parse
+from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite.errors import ProgrammingError
 
 _MIB = 1 << 20
@@ -31,6 +31,9 @@ _ABOUT_OWN_TABLE = re.compile(
     rb"""\s*(?:CREATE\s+TABLE|INSERT\s+INTO)\s+["'`\[]?(%s\w+)""" % INTERNAL_PREFIX.encode(),
     re.IGNORECASE,
 )
+_INSERT = re.compile(rb"""\s*INSERT\s+INTO\s+(?:(?:"[^"]*")+|\w+)(?=[\s(])""", re.IGNORECASE)
+_UPSERT = re.compile(rb"CONFLICT", re.IGNORECASE)
+_DUMP_VERBS = ("ANALYZE", "CREATE", "DELETE", "INSERT")
 # The settings that a file may change while it runs. On a server they are off, except foreign keys with -fk.
 _RESTORABLE = words(
     """
@@ -46,7 +49,8 @@ class ScriptFile:
 
     `tables`: those that it creates. `settings`: the PRAGMAs that it sets. `skipped`: the bytes of the statements
     that change no data and must not reach a server, such as `PRAGMA journal_mode = OFF`; and those that create and
-    fill the driver's tables, since the database keeps its own.
+    fill the driver's tables, since the database keeps its own. `children`: if it is a dump that needs foreign keys
+    off and does not say so, its tables that have some. Then its own BEGIN and COMMIT are skipped too.
     """
 
     has_transactions: bool = False
@@ -54,6 +58,7 @@ class ScriptFile:
     tables: set[str] = field(default_factory=set)
     settings: set[str] = field(default_factory=set)
     skipped: list[range] = field(default_factory=list)
+    children: list[str] = field(default_factory=list)
 
     def cleanup(self, *, foreign_keys: bool) -> list[str]:
         """Return the statements that restore a server's settings after the file has run."""
@@ -89,6 +94,27 @@ def check_script(file: BinaryIO, name: str) -> ScriptFile:
             raise ProgrammingError(f"{name} is neither an SQLite file nor SQL: it has a zero byte")
         _check_encoding(text, name)
         return _check_statements(text, name)
+
+
+def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
+    """Return the statements of a dump without their rows, and the places of BEGIN and COMMIT.
+
+    PRAGMAs are left out. If the file has other statements than dumps have, both lists are empty.
+    """
+    statements, places, end = [], [], 0
+    with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+        while end < len(text):
+            start = end
+            verb, end = _statement(text, start, name)
+            if verb in ("BEGIN", "COMMIT", "END"):
+                places.append(range(start, end))
+            elif (head := _INSERT.match(text, start, end)) and not _UPSERT.search(text, start, end):
+                statements.append(parse(f"{head[0].decode()} DEFAULT VALUES"))
+            elif verb in _DUMP_VERBS:
+                statements.append(parse_once(text[start:end].decode()))
+            elif verb not in ("", "PRAGMA"):
+                return [], []
+    return statements, places
 
 
 def _check_encoding(text: mmap.mmap, name: str) -> None:

@@ -13,6 +13,8 @@ from pyrqlite._plan.driver_tables import CREATE, create
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, parameters_of
 from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import Item, parse_answer
+from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
+from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
 from pyrqlite.admin._files import FileDownload, FileUpload, Progress, SourceFile, StatementsUpload
@@ -113,11 +115,10 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
             # /db/load stops at the first error, and a second request might come late or never. /db/execute goes on
             # after an error, so one entry of the log runs the file and restores the settings. It also ends a
             # transaction that failed, which /db/load of rqlite 8.31 leaves open.
-            cleanup = yield from _cleanup(session, source.script, timeout)
             request = request._replace(
                 path=EXECUTE.path,
                 parameters=parameters_of(EXECUTE),
-                upload=StatementsUpload(upload, cleanup),
+                upload=(yield from _with_cleanup(session, upload, source.script, timeout)),
             )
         yield from _create_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
     try:
@@ -146,21 +147,26 @@ def _find_leader(session: Session, timeout: float | None) -> Flow[None]:
         raise
 
 
-def _cleanup(session: Session, script: ScriptFile, timeout: float | None) -> Flow[list[str]]:
-    """Return the statements that leave the server's connection as it was, whether the script fails or not."""
+def _with_cleanup(
+    session: Session, upload: FileUpload, script: ScriptFile, timeout: float | None
+) -> Flow[StatementsUpload]:
+    """Return the script, and statements that leave the server's connection as it was, whether it fails or not."""
+    is_enforced = bool(script.settings) and (yield from _enforces_foreign_keys(session, timeout))
     # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
-    rollback = ["SAVEPOINT cleanup; ROLLBACK"]
-    if not script.settings:
-        return rollback
+    cleanup = ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup(foreign_keys=is_enforced)]
+    if not script.children:
+        return StatementsUpload(upload, "", "", cleanup)
+    checks = [check_keys(quote_text(table)) for table in script.children if is_enforced]
+    # The file may end inside of a comment of either kind.
+    suffix = ";".join(["\n/**/", *checks, "COMMIT"])
+    return StatementsUpload(upload, "PRAGMA foreign_keys=OFF;BEGIN;", suffix, cleanup)
+
+
+def _enforces_foreign_keys(session: Session, timeout: float | None) -> Flow[bool]:
     answer = yield from send_statements(
-        session,
-        QUERY._replace(level="weak"),
-        ["PRAGMA foreign_keys"],
-        timeout,
-        RequestKind.READ,
+        session, QUERY._replace(level="weak"), ["PRAGMA foreign_keys"], timeout, RequestKind.READ
     )
-    answer.results[0].check()
-    return rollback + script.cleanup(foreign_keys=bool(answer.results[0].values[0][0]))
+    return bool(answer.results[0].check().values[0][0])
 
 
 def _create_own_tables(
@@ -186,6 +192,7 @@ def _check_loaded(response: Response, source: SourceFile) -> None:
         raise request_error(answer.error, str(response.node))
     for result in answer.results:
         try:
+            raise_violation(result.error or "")
             result.check()
         except DatabaseError as error:
             applied = (

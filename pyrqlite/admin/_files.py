@@ -20,7 +20,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-from pyrqlite._sql.script_file import ScriptFile, check_script
+from pyrqlite._plan.dumps import filled_before_parents
+from pyrqlite._sql.script_file import ScriptFile, check_script, outline
 from pyrqlite._transport.io import PIECE, LocalFailure
 from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size, is_sqlite
 from pyrqlite.errors import OperationalError, ProgrammingError
@@ -175,12 +176,12 @@ class FileUpload:
 
 
 class StatementsUpload:
-    """Sends a JSON array: a file of SQL as its first statement, and then the statements `after`."""
+    """Sends a JSON array. Its first item is a file of SQL between `prefix` and `suffix`; the others are `after`."""
 
-    def __init__(self, upload: FileUpload, after: Sequence[str]) -> None:
+    def __init__(self, upload: FileUpload, prefix: str, suffix: str, after: Sequence[str]) -> None:
         self._upload = upload
-        self._pending = self._head = b'["'
-        self._tail = b'",' + json.dumps(after)[1:].encode()
+        self._pending = self._head = b'["' + _escape(prefix.encode())
+        self._tail = _escape(suffix.encode()) + b'",' + json.dumps(after)[1:].encode()
         self.size = self.left = len(self._head) + upload.source.json_size + len(self._tail)
 
     def begin(self) -> None:
@@ -308,7 +309,7 @@ def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
     if not head:
         raise ProgrammingError(f"{name} is empty")
     if not is_sqlite(head):
-        return SourceFile(file, name, size, check_script(file, name))
+        return SourceFile(file, name, size, _inspect_script(file, name))
     wanted = database_size(head)
     if wanted is None or wanted > size:
         raise ProgrammingError(
@@ -319,6 +320,19 @@ def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
     if check:
         _check_sound(file.name, name)
     return SourceFile(file, name, size)
+
+
+def _inspect_script(file: BinaryIO, name: str) -> ScriptFile:
+    """Return what a file of SQL does. A dump that needs foreign keys off gets a transaction of the driver."""
+    script = check_script(file, name)
+    if script.tables and "foreign_keys" not in script.settings:
+        statements, places = outline(file, name)
+        script.children = filled_before_parents(statements)
+        if script.children:
+            script.skipped += places
+            script.settings.add("foreign_keys")
+            script.has_transactions = script.is_one_transaction = True
+    return script
 
 
 def _check_no_journal(name: str) -> None:

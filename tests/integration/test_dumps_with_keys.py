@@ -1,0 +1,153 @@
+"""`pyrqlite load` takes a dump whose rows come before their parents, on a server with -fk."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite._cli import main
+from pyrqlite.admin._files import StatementsUpload
+from rqlite_embedded import EmbeddedServer, Options
+from tests.rqlited import NodeOptions, running_node
+from tests.servers import RunningServer, fresh
+
+Output = pytest.CaptureFixture[str]
+SHOP = """
+    CREATE TABLE "a ""line" (sale TEXT REFERENCES sale ON DELETE CASCADE, note);
+    CREATE TABLE sale (id TEXT PRIMARY KEY, next REFERENCES sale);
+    INSERT INTO sale VALUES ('a', 'b'), ('b', NULL);
+    INSERT INTO "a ""line" VALUES ('a', 'no conflict; COMMIT;'), ('b', 'café');
+"""
+ORPHAN = "INSERT INTO sale VALUES ('c', 'nobody');"
+ROWS = 'SELECT * FROM "a ""line" JOIN sale ON id = sale ORDER BY id'
+
+
+@pytest.fixture(
+    scope="module", params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)]
+)
+def enforcing(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[str]:
+    if request.param == "embedded":
+        with EmbeddedServer(None, options=Options(fk=True)) as server:
+            yield server.url
+    else:
+        binary, folder = request.getfixturevalue("rqlited_binary"), tmp_path_factory.mktemp("fk")
+        with running_node(binary, folder, NodeOptions(foreign_keys=True)) as node:
+            yield node.url
+
+
+@pytest.fixture
+def url(enforcing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """A server with -fk. After the test it must enforce the keys as before."""
+    monkeypatch.chdir(tmp_path)
+    fresh(enforcing)
+    yield enforcing
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE tree (id INTEGER PRIMARY KEY, up REFERENCES tree)")
+        with pytest.raises(pyrqlite.IntegrityError):
+            connection.execute("INSERT INTO tree VALUES (1, 2)")
+
+
+def dump(script: str) -> list[str]:
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.executescript(script)
+        return [line for line in database.iterdump() if not line.startswith("PRAGMA")]
+
+
+def load(url: str, lines: list[str]) -> int:
+    Path("dump.sql").write_text("\n".join(lines), "utf-8")
+    return main(["load", url, "dump.sql", "--yes"])
+
+
+def ask(url: str, query: str) -> list[object]:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        return [*connection.execute(query)]
+
+
+def tables(url: str) -> list[object]:
+    return ask(url, "SELECT name FROM sqlite_schema WHERE name NOT GLOB '*_pyrqlite*'")
+
+
+@pytest.mark.parametrize("end", ["", "-- the end", "/* the end"])
+@pytest.mark.parametrize("part", [slice(None), slice(1, -1)], ids=["transaction", "none"])
+def test_children_before_parents(url: str, part: slice, end: str) -> None:
+    assert load(url, [*dump(SHOP)[part], end]) == 0
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        assert ask(url, ROWS) == oracle.executescript(SHOP).execute(ROWS).fetchall()
+
+
+@pytest.mark.parametrize("part", [slice(None), slice(1, -1)], ids=["transaction", "none"])
+def test_an_orphan_stops_it(url: str, capsys: Output, part: slice) -> None:
+    assert load(url, dump(SHOP + ORPHAN)[part]) == 1
+    said = "a row of sale refers to a missing row of sale (nothing was applied)"
+    assert said in capsys.readouterr().err
+    assert not tables(url)
+
+
+def test_a_bad_statement_stops_it(url: str, capsys: Output) -> None:
+    assert load(url, [*dump(SHOP), "INSERT INTO sale VALUES ('a', NULL);"]) == 1
+    assert "UNIQUE constraint failed: sale.id (nothing was applied)" in capsys.readouterr().err
+    assert not tables(url)
+
+
+def test_ctrl_c_before_the_last_piece(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    original = StatementsUpload.read
+
+    def read(self: StatementsUpload, *most: int) -> bytes:
+        piece = original(self, *most)
+        if not self.left:
+            raise KeyboardInterrupt
+        return piece
+
+    monkeypatch.setattr(StatementsUpload, "read", read)
+    assert load(url, dump(SHOP)) == 130
+    assert not tables(url)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "DELETE FROM sale;",
+        "INSERT OR REPLACE INTO sale VALUES ('a', NULL);",
+        "INSERT INTO sale VALUES ('a', NULL) ON CONFLICT DO UPDATE SET id = 'b';",
+    ],
+)
+def test_other_scripts_keep_their_actions(url: str, change: str) -> None:
+    script = [
+        "CREATE TABLE line (sale REFERENCES sale ON DELETE SET NULL ON UPDATE SET NULL);",
+        "CREATE TABLE sale (id TEXT PRIMARY KEY, next REFERENCES sale);",
+        "INSERT INTO sale VALUES ('a', NULL); INSERT INTO sale VALUES ('z', NULL);",
+        "INSERT INTO line VALUES ('a');",
+    ]
+    assert load(url, [*script, change]) == 0
+    assert ask(url, "SELECT * FROM line") == [(None,)]
+
+
+@pytest.mark.parametrize(
+    "enforcing", [pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
+)
+def test_a_dump_of_the_shell_with_a_full_text_index(url: str) -> None:
+    """The shell writes a virtual table into `sqlite_schema`. Only rqlited allows that."""
+    create = "CREATE VIRTUAL TABLE words USING fts5(note)"
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.executescript(f"{SHOP} {create}; INSERT INTO words VALUES ('green tea')")
+        lines = [each for each in database.iterdump() if "words_" in each]
+    schema = f"INSERT INTO sqlite_schema VALUES('table','words','words',0,'{create}');"
+    begin, *shop, commit = dump(SHOP)
+    head = ["PRAGMA foreign_keys=OFF;", begin, *shop, "PRAGMA writable_schema=ON;", schema]
+    assert load(url, [*head, *lines, "PRAGMA writable_schema=OFF;", commit]) == 0
+    assert ask(url, "SELECT note FROM words('tea')") == [("green tea",)]
+
+
+def test_without_fk_an_orphan_is_loaded(
+    server: RunningServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert load(server.url, dump(SHOP + ORPHAN)) == 0
+    assert ask(server.url, "SELECT count(*) FROM sale") == [(3,)]
