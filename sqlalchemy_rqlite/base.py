@@ -56,13 +56,13 @@ class RqliteCompiler(SQLiteCompiler):
         return " FOR UPDATE" if len(self.stack) == 1 else ""
 
     def visit_floordiv_binary(self, binary: BinaryExpression[Any], operator: Any, **kw: Any) -> str:
-        """Return the SQL for `//`. The server has no FLOOR(), so a cast replaces it."""
+        """Return the SQL for `//`. The server has no FLOOR(), which keeps the type of its argument."""
         operands = binary.left, binary.right
         quotient = " / ".join(self.process(each, **kw) for each in operands)
         if all(each.type._type_affinity is sqltypes.Integer for each in operands):
             return quotient
-        truncated = f"CAST(({quotient}) AS INTEGER)"
-        return f"({truncated} - (({quotient}) < {truncated}))"
+        floor = f"round({quotient}) - (round({quotient}) > {quotient})"
+        return f"CASE typeof({quotient}) WHEN 'real' THEN {floor} ELSE {quotient} END"
 
     def visit_between_op_binary(
         self, binary: BinaryExpression[Any], operator: Any, **kw: Any

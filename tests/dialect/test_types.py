@@ -242,6 +242,20 @@ class TestFunctions:
             assert connection.scalar(select(quotient)) == left // right
             assert connection.scalar(select(sa.literal(-7) // sa.literal(2))) == -3  # as in SQLite
 
+    def test_floor_division_keeps_the_type_and_large_numbers(self, engine: Engine) -> None:
+        def real(value: float) -> sa.ColumnElement[float]:
+            return sa.literal(value, sa.Float)
+
+        quotients = (
+            real(-5.0) // 2.0 // (real(4.0) // 2.0),
+            real(1e30) // 2.0,
+            real(-1e30) // 2.0,
+            sa.cast(real(7.5) // 2, sa.Text),
+            sa.cast(sa.type_coerce(sa.literal_column("7"), sa.Float) // 2, sa.Text),
+        )
+        with engine.connect() as connection:
+            assert connection.execute(select(*quotients)).one() == (-2.0, 5e29, -5e29, "3.0", "3")
+
     def test_floor_division_does_not_look_at_its_operands_text(self) -> None:
         quotient = func.FLOOR(sa.column("x"), type_=sa.Integer) // sa.column("y", sa.Integer)
         assert str(quotient.compile(dialect=sa.URL.create("rqlite").get_dialect()())) == (
