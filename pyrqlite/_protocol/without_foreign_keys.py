@@ -15,7 +15,8 @@ from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite.errors import InternalError
 
 # An item may have several statements, and ends at the first that fails.
-_FAIL = "SELECT json_extract('{}', 'PRAGMA foreign_keys has failed')"
+_FAILURE = "PRAGMA foreign_keys has failed"
+_FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
 _ASSERT_OFF = f"{_FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
 # It does nothing. rqlite runs all statements of an item only if the first is a write; and it compiles the first on
 # a connection for reads, where a PRAGMA would take effect. Its rewriter gives up at the empty statement.
@@ -31,9 +32,17 @@ _END = (
     f"{_AS_WRITE}; {_FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
     f"DROP VIEW IF EXISTS {_WERE_OFF}",
 )
+# Items for before and after SQL that changes the setting itself. See `is_expected`.
+NOTE_SETTING = _OFF[0]
+RESTORE_SETTING = (_OFF[1], *_END[1:])
 # Each item needs the savepoint that the one before has set as its last step. So nothing runs after an error.
 _IF_OK, _OK = "RELEASE _pyrqlite_ok", "SAVEPOINT _pyrqlite_ok"
 _VIOLATION = re.compile("<<(a row of .*)>>")
+
+
+def is_expected(result: Result) -> bool:
+    """Return whether an item of NOTE_SETTING or RESTORE_SETTING has failed because it has nothing to do."""
+    return _FAILURE in (result.error or "")
 
 
 def check_keys(table: str = "") -> str:

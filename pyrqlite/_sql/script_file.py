@@ -60,11 +60,13 @@ class ScriptFile:
     skipped: list[range] = field(default_factory=list)
     children: list[str] = field(default_factory=list)
 
-    def cleanup(self, *, foreign_keys: bool) -> list[str]:
-        """Return the statements that restore a server's settings after the file has run."""
+    def cleanup(self) -> list[str]:
+        """Return the statements that restore a server's settings after the file has run, but for foreign keys."""
         # RESET also reads the schema again, to which the file may have added virtual tables.
-        values = {"foreign_keys": "ON" if foreign_keys else "OFF", "writable_schema": "RESET"}
-        return [f"PRAGMA {name}={values.get(name, 'OFF')}" for name in sorted(self.settings)]
+        names = sorted(self.settings - {"foreign_keys"})
+        return [
+            f"PRAGMA {name}={'RESET' if name == 'writable_schema' else 'OFF'}" for name in names
+        ]
 
 
 def with_semicolon(sql: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import filterfalse
 from typing import BinaryIO
 
 from pyrqlite._cluster.send import send_request, unknown_outcome
@@ -13,7 +14,13 @@ from pyrqlite._plan.driver_tables import CREATE, create
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, parameters_of
 from pyrqlite._protocol.errors import request_error
 from pyrqlite._protocol.messages import Item, parse_answer
-from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
+from pyrqlite._protocol.without_foreign_keys import (
+    NOTE_SETTING,
+    RESTORE_SETTING,
+    check_keys,
+    is_expected,
+    raise_violation,
+)
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transport.io import Flow, Request, RequestKind, Response
@@ -151,15 +158,18 @@ def _with_cleanup(
     session: Session, upload: FileUpload, script: ScriptFile, timeout: float | None
 ) -> Flow[StatementsUpload]:
     """Return the script, and statements that leave the server's connection as it was, whether it fails or not."""
-    is_enforced = bool(script.settings) and (yield from _enforces_foreign_keys(session, timeout))
     # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
-    cleanup = ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup(foreign_keys=is_enforced)]
+    before, cleanup = [], ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup()]
+    if "foreign_keys" in script.settings:
+        # The server has to find its setting itself: it may replay the entry after a start with another one.
+        before, cleanup = [NOTE_SETTING], [*cleanup, *RESTORE_SETTING]
     if not script.children:
-        return StatementsUpload(upload, "", "", cleanup)
+        return StatementsUpload(upload, before, cleanup)
+    is_enforced = yield from _enforces_foreign_keys(session, timeout)
     checks = [check_keys(quote_text(table)) for table in script.children if is_enforced]
     # The file may end inside of a comment of either kind.
     suffix = ";".join(["\n/**/", *checks, "COMMIT"])
-    return StatementsUpload(upload, "PRAGMA foreign_keys=OFF;BEGIN;", suffix, cleanup)
+    return StatementsUpload(upload, before, cleanup, "PRAGMA foreign_keys=OFF;BEGIN;", suffix)
 
 
 def _enforces_foreign_keys(session: Session, timeout: float | None) -> Flow[bool]:
@@ -190,7 +200,7 @@ def _check_loaded(response: Response, source: SourceFile) -> None:
         raise unknown_outcome(response.node, str(error)) from error
     if answer.error is not None:
         raise request_error(answer.error, str(response.node))
-    for result in answer.results:
+    for result in filterfalse(is_expected, answer.results):
         try:
             raise_violation(result.error or "")
             result.check()

@@ -176,11 +176,18 @@ class FileUpload:
 
 
 class StatementsUpload:
-    """Sends a JSON array. Its first item is a file of SQL between `prefix` and `suffix`; the others are `after`."""
+    """Sends a JSON array. It has the items `before`, a file of SQL between `prefix` and `suffix`, and `after`."""
 
-    def __init__(self, upload: FileUpload, prefix: str, suffix: str, after: Sequence[str]) -> None:
+    def __init__(
+        self,
+        upload: FileUpload,
+        before: Sequence[str],
+        after: Sequence[str],
+        prefix: str = "",
+        suffix: str = "",
+    ) -> None:
         self._upload = upload
-        self._pending = self._head = b'["' + _escape(prefix.encode())
+        self._pending = self._head = json.dumps([*before, prefix]).removesuffix('"]').encode()
         self._tail = _escape(suffix.encode()) + b'",' + json.dumps(after)[1:].encode()
         self.size = self.left = len(self._head) + upload.source.json_size + len(self._tail)
 

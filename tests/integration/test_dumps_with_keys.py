@@ -96,6 +96,23 @@ def test_a_bad_statement_stops_it(url: str, capsys: Output) -> None:
     assert not tables(url)
 
 
+@pytest.mark.rqlited
+@pytest.mark.parametrize("head", ["", "PRAGMA foreign_keys=OFF;"])
+def test_a_replay_of_the_load_keeps_a_new_fk(
+    rqlited_binary: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, head: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with running_node(rqlited_binary, tmp_path / "node", NodeOptions()) as node:
+        assert load(node.url, [head, *dump(SHOP)]) == 0
+        node.kill()
+        node.options = NodeOptions(foreign_keys=True)
+        node.restart()
+        node.wait_ready()
+        with pytest.raises(pyrqlite.IntegrityError):
+            ask(node.url, "INSERT INTO sale VALUES ('d', 'nobody') RETURNING id")
+        assert len(tables(node.url)) == 3  # with an index
+
+
 def test_ctrl_c_before_the_last_piece(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     original = StatementsUpload.read
 
