@@ -18,7 +18,6 @@ from pyrqlite._cluster.node_info import NodeInfo, listed_nodes
 from pyrqlite._cluster.node_pool import Member
 from pyrqlite._forks import with_lock
 from pyrqlite._transport.io import (
-    DeadlineExceeded,
     Flow,
     Request,
     RequestKind,
@@ -28,7 +27,7 @@ from pyrqlite._transport.io import (
     SendResult,
     Sleep,
 )
-from pyrqlite.errors import InternalError
+from pyrqlite.errors import InternalError, OperationalError
 from pyrqlite.node import Node
 
 if TYPE_CHECKING:
@@ -89,7 +88,7 @@ class SingleFlight(Generic[T]):
         while not self._start():
             try:
                 yield Sleep(_PAUSE)
-            except DeadlineExceeded:
+            except OperationalError:  # the deadline
                 return None
             if self._finished > finished:
                 return self._result
@@ -332,7 +331,7 @@ def identify(
         probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
     if witness in probe.statuses and probe.peers_of(witness) != probe.statuses:
         # A write or a new member may not have reached all nodes yet.
-        with suppress(DeadlineExceeded):
+        with suppress(OperationalError):  # the deadline
             yield Sleep(_CATCH_UP_SECONDS)
             probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
     probe.statuses = probe.peers_of(witness)

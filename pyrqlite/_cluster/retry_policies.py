@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from pyrqlite._transport.io import DeadlineExceeded, Flow, Send, SendAll, Sleep
 from pyrqlite.errors import (
     NoLeaderError,
+    OperationalError,
     OutcomeUnknownError,
     SerializationError,
 )
@@ -91,7 +92,7 @@ class Retries:
             self._state.prepare_for_next_attempt()
             try:
                 yield Sleep(do)
-            except DeadlineExceeded as over:
+            except OperationalError as over:  # of `with_deadline`
                 raise self._error or over from None
 
 
@@ -100,7 +101,8 @@ def with_deadline(
 ) -> Flow[T]:
     """Run `flow` for at most so many seconds.
 
-    After that, each step has DeadlineExceeded thrown into the flow, which raises the error of its last attempt.
+    After that, each request has DeadlineExceeded thrown into the flow, which raises the error of its last attempt.
+    A pause gets OperationalError, which a program may see as it is.
     """
     end = clock() + seconds
     try:
@@ -111,7 +113,8 @@ def with_deadline(
                 step = flow.send([])
                 continue
             if left <= 0 or (isinstance(step, Sleep) and not step.wakeup and step.seconds >= left):
-                step = flow.throw(DeadlineExceeded(f"the deadline of {seconds:g} s is over"))
+                kind = OperationalError if isinstance(step, Sleep) else DeadlineExceeded
+                step = flow.throw(kind(f"the deadline of {seconds:g} s is over"))
                 continue
             try:
                 sent: Any = yield _shortened(step, left, end, clock)

@@ -12,8 +12,8 @@ from pyrqlite._cluster.discovery import (
     find_leader,
     update_nodes,
 )
+from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._transport.io import (
-    DeadlineExceeded,
     Flow,
     RequestKind,
     Response,
@@ -309,7 +309,6 @@ class TestSingleFlight:
         flights: SingleFlight[str] = SingleFlight(60.0)
         first, second = flights.run(self.flight), flights.run(self.flight)
         next(first)
-        next(second)
         with pytest.raises(StopIteration) as stopped:
-            second.throw(DeadlineExceeded("over"))
+            next(with_deadline(second, 0))
         assert stopped.value.value is None
