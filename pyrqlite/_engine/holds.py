@@ -6,6 +6,7 @@ is a *lease*: its process renews it, so it lasts until the transaction ends, or 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from pyrqlite._cluster.retry_policies import with_deadline
@@ -44,11 +45,23 @@ def renew_lease(session: Session) -> Flow[None]:
         yield from with_deadline(send_repeatable(session, [renewal]), RENEWAL_SECONDS)
 
 
-def wait_for_hold(session: Session, waited: float) -> Flow[None]:
-    """Pause a write that has `waited` for so many seconds, and end the hold if its time is up.
+def wait_for_hold(session: Session, waited: Callable[[], float]) -> Flow[bool]:
+    """Pause a write until it is worth sending again, and return whether that took long.
 
-    Raises OperationalError, "database is locked", after `lock_timeout`.
+    `waited` tells the seconds since its first attempt. A hold whose time is up is ended. Raises OperationalError,
+    "database is locked", after `lock_timeout`.
     """
+    seconds = waited()
+    yield from _pause(session, seconds)
+    if seconds <= _COMMIT_SECONDS:
+        return False
+    # The write may be large, and every node would run it and roll it back.
+    while (yield from _is_held(session)):
+        yield from _pause(session, waited())
+    return True
+
+
+def _pause(session: Session, waited: float) -> Flow[None]:
     timeout = lock_timeout(session)
     if timeout is not None and waited > max(timeout, _SHORTEST_WAIT_SECONDS):
         error = statement_error("database is locked")  # programs compare the complete text
@@ -58,7 +71,11 @@ def wait_for_hold(session: Session, waited: float) -> Flow[None]:
         )
         raise error
     yield Sleep(min(max(waited / 4, _PAUSE_SECONDS), _LONGEST_PAUSE_SECONDS))
-    if waited > _COMMIT_SECONDS:
-        # If the holder's clock was far ahead, its lease would outlast its process for as long.
-        latest = _time_in(session, 3 * LEASE_SECONDS)
-        yield from send_repeatable(session, [versions.end_old_hold(_time_in(session, 0), latest)])
+
+
+def _is_held(session: Session) -> Flow[bool]:
+    """End the hold if its time is up, and return whether there still is one."""
+    # If the holder's clock was far ahead, its lease would outlast its process for as long.
+    end = versions.end_old_hold(_time_in(session, 0), _time_in(session, 3 * LEASE_SECONDS))
+    found = (yield from send_repeatable(session, [end, versions.extend_hold(0)])).results[-1]
+    return found.error is None and found.rows_affected > 0

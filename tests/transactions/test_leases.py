@@ -11,12 +11,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyrqlite import Connection, OperationalError, _lock_keeper
+from pyrqlite import Connection, OperationalError, SerializationError, _lock_keeper
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.send import send_request
 from pyrqlite._engine import holds
 from pyrqlite._engine.session import send_repeatable
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._runner import run
-from pyrqlite._transport.io import Sleep
+from pyrqlite._transport.io import Flow, Request, Response, Sleep
 from tests.transactions.clients import Connect, query
 from tests.worlds import SYNC, World
 
@@ -136,6 +138,7 @@ def test_it_does_not_wait_for_a_writer_that_it_holds_up(connect: Connect) -> Non
 
 def test_like_sqlite3_it_has_the_lock_before_the_hold(connect: Connect) -> None:
     migration = connect(isolation_level="")
+    migration.execute("BEGIN")
     with migration.migration():
         pass
     migration.execute("SELECT * FROM t")
@@ -143,3 +146,80 @@ def test_like_sqlite3_it_has_the_lock_before_the_hold(connect: Connect) -> None:
         connect(isolation_level="", lock_timeout=0).execute(INSERT)
     migration.execute("UPDATE t SET a = 2")
     migration.commit()
+
+
+def test_a_commit_that_waits_beyond_its_deadline_stays_failed(
+    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writer = connect(deadline=600, max_redirects=8)
+    fill(one)
+    writer.execute("INSERT INTO u(name) VALUES ('late')")
+    monkeypatch.setattr(holds, "Sleep", lambda _: Sleep(600))
+    for _ in range(2):
+        with pytest.raises(OperationalError, match="deadline of 600 s"):
+            writer.commit()
+    one.rollback()
+
+
+def test_a_waiting_write_is_not_sent_again_and_again(
+    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writer = connect(autocommit=True, max_redirects=8)
+    fill(one)
+    bodies: list[bytes] = []
+
+    def send(cluster: Cluster, request: Request) -> Flow[Response]:
+        bodies.append(request.body or b"")
+        return send_request(cluster, request)
+
+    monkeypatch.setattr("pyrqlite._engine.session.send_request", send)
+    clock.each_round = lambda: keep(one) if clock.now < 30 else one.rollback()
+    writer.execute("INSERT INTO u(name) VALUES (?)", ["a large value"])
+    assert clock.now == 30
+    assert sum(b"a large value" in body for body in bodies) == 3
+
+
+def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
+    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0)
+    writer = connect(max_redirects=8)
+    writer.execute("INSERT INTO u(id, name, n) VALUES (77, 'account', 100)")
+    writer.commit()
+    fill(one)
+    [(balance,)] = writer.execute("SELECT n FROM u WHERE id = 77").fetchall()
+    writer.execute("UPDATE u SET n = ? WHERE id = 77", [balance + 1])
+
+    def write_without_note() -> None:
+        if clock.now == 4:
+            one.run(send_repeatable(one.session, ["UPDATE u SET n = 150 WHERE id = 77"]))
+            one.rollback()
+
+    clock.each_round = write_without_note
+    with pytest.raises(SerializationError):
+        writer.commit()
+    assert query(one, "SELECT n FROM u WHERE id = 77") == [(150,)]
+
+
+def test_a_migration_that_cannot_commit_any_more_is_not_kept(
+    one: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def press_ctrl_c(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    fill(one)
+    monkeypatch.setattr("pyrqlite._engine.transaction.execute.write_in", press_ctrl_c)
+    with pytest.raises(KeyboardInterrupt):
+        one.execute(INSERT)
+    assert not one.session.database.locks.holders()
+    one.rollback()
+    assert not query(one, HOLD)
+
+
+def test_a_forked_process_leaves_the_hold_to_its_parent(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(one)
+    monkeypatch.setattr("pyrqlite._engine.transaction.locks.os", SimpleNamespace(getpid=lambda: -1))
+    one.rollback()
+    assert query(other, HOLD)

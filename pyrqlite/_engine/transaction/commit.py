@@ -198,6 +198,8 @@ class Commit:
                         begins_with_write=begins_with_write,
                         resets_rowid=needs_reset(history.writes),
                         expected=self._expected_definitions(),
+                        # Other programs do not wait for a migration.
+                        after_wait=lambda: repeat(session, history, self._unversioned_reads()),
                     )
                 )
             except NewerError as newer:

@@ -132,15 +132,19 @@ class Lock:
 
     def hold(self) -> Flow[None]:
         """Make all other writers wait until `release`, but at most for a second."""
-        self.has_hold, self._session.has_abandoned_hold = True, False
+        self._note_hold()
         yield from begin_hold(self._session, 0)
+
+    def _note_hold(self) -> None:
+        self.has_hold, self._session.has_abandoned_hold = True, False
+        self._process = os.getpid()
 
     def lease(self) -> Flow[None]:
         """Make all other writers wait until `release`, as long as the connection lives."""
         session = self._session
         if session.mode.like_sqlite3:  # later, a writer that waits for the hold might have it
             yield from self.acquire(frozenset({lock_queue.WHOLE_DATABASE}))
-        self.has_hold, session.has_abandoned_hold = True, False
+        self._note_hold()
         self._lessee = lock_queue.new_holder()
         session.database.locks.join(lock_queue.LEASE, self._lessee, session.is_alive)
         session.start_keeper(session)
@@ -255,8 +259,8 @@ class Lock:
 
     def abandon(self) -> None:
         """Give the lock up without a request. The next `release_locks` deletes its tickets."""
-        if self.has_hold:
-            self.has_hold, self._session.has_abandoned_hold = False, True
+        if self.has_hold:  # a forked process must not end that of its parent
+            self.has_hold, self._session.has_abandoned_hold = False, self._process == os.getpid()
         if self._lessee is not None:
             self._session.database.locks.leave(self._lessee)
             self._lessee = None

@@ -243,9 +243,10 @@ class Transaction:
         yield from self.lock.release()
 
     def fail(self, error: Exception) -> None:
-        """Refuse all further statements, and let a commit raise `error`."""
+        """Refuse all further statements, and let a commit raise `error`. Its lock is not kept any more."""
         if self._status is not Status.ENDED:
             self._status, self.error = Status.FAILED, error
+            self.lock.abandon()
 
     def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
         """Undo what SQLite undoes after a violation with one of these resolutions. If in doubt, abort."""

@@ -186,9 +186,9 @@ class TestCommit:
     ) -> None:
         clock = SimpleNamespace(monotonic=iter([0, waited]).__next__)
         monkeypatch.setattr("pyrqlite._engine.send_write.time", clock)
-        nodes = Nodes(HELD, applied(), applied(WROTE))
+        nodes = Nodes(HELD, results({}, {}), applied(WROTE))
         nodes.play(commit_open(made))
-        [sent] = nodes.sent[1].statements
+        [sent, _] = nodes.sent[1].statements
         assert sent[0] == f"{END_HOLD} AND (n <= ? OR n > ?)"
 
     @pytest.mark.parametrize("text", ["UNIQUE constraint failed: t.a", "no such table: t"])
