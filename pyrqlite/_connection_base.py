@@ -112,6 +112,8 @@ class BaseConnection(Generic[R]):
         If the rest of the transaction reads a whole table, or uses the rows of one that it alters, all other
         writers wait until its end. After their `lock_timeout` they raise OperationalError.
 
+        With the levels of `sqlite3` an empty block begins no transaction. It counts if the next statement does.
+
         The block itself sends nothing, so it is a plain `with` in asyncio too.
         """
         return migrating(self.session, checks_keys=check_foreign_keys)

@@ -294,7 +294,7 @@ class RqliteDialect(Reflection):
                 with step(connection, element):
                     cursor.execute(statement, parameters)
                 return
-            note_migration(connection, element, statement)
+            note_migration(connection, element)
         cursor.execute(statement, parameters)
 
     def do_executemany(
@@ -302,7 +302,7 @@ class RqliteDialect(Reflection):
     ) -> None:
         """Run a statement for each row of parameters."""
         if context is not None:
-            note_migration(context.root_connection, None, statement)
+            note_migration(context.root_connection, None)
         cursor.executemany(statement, parameters)
 
     def do_execute_no_params(

@@ -6,10 +6,11 @@ have to be one transaction in every mode. Else the rows that others insert after
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from inspect import currentframe
+from traceback import walk_stack
 from typing import TYPE_CHECKING, Any
 
 from sqlalchemy import Insert
@@ -23,7 +24,6 @@ _LONGEST_NAME = 50  # Alembic cuts the name of the new table there
 # In `Connection.info`, while the new table has its temporary name: that name, and whether the last step commits.
 _REBUILD = "rqlite_rebuild"
 _ALWAYS_OPEN = ("SERIALIZABLE", "READ COMMITTED")
-_WRITE = re.compile(r"(?>\s|--.*|/\*[\s\S]*?\*/)*(INSERT|UPDATE|DELETE|REPLACE)\b", re.IGNORECASE)
 
 
 def is_step(connection: Connection, statement: object) -> bool:
@@ -36,33 +36,35 @@ def is_step(connection: Connection, statement: object) -> bool:
     )
 
 
-def note_migration(connection: Connection, statement: object, text: str) -> None:
+def note_migration(connection: Connection, statement: object) -> None:
     """Tell the driver that the transaction is a migration, if Alembic runs the statement."""
     is_alter = type(statement).__module__.startswith("alembic.")
-    if not (is_alter or _is_in_revision(connection, text)):
+    if not (is_alter or _is_in_revision(connection)):
         return
-    driver: Any = connection.connection.driver_connection
-    # The block begins a transaction. With the levels of `sqlite3`, a read or a PRAGMA must not do that.
-    begins = is_alter or driver.isolation_level in _ALWAYS_OPEN or _WRITE.match(text)
-    if driver.in_transaction or (begins and not _commits_ddl(connection)):
-        with driver.migration():
-            pass
+    dbapi: Any = connection.connection
+    driver = dbapi.driver_connection
+    if not driver.in_transaction:
+        if _commits_ddl(connection):
+            return
+        if is_alter and driver.isolation_level not in _ALWAYS_OPEN:
+            dbapi.cursor().execute("BEGIN")
+    with driver.migration():
+        pass
 
 
-def _is_in_revision(connection: Connection, text: str) -> bool:
-    """Return whether `alembic.op` uses this connection now. To read the version need not stop other writers."""
+def _is_in_revision(connection: Connection) -> bool:
+    """Return whether the script of a revision runs now, and `alembic.op` uses this connection."""
     op = sys.modules.get("alembic.op")
     if op is None:
         return False
     try:
         context = op.get_context()
-    except (NameError, AttributeError):  # before and after a migration
+    except (NameError, AttributeError):  # before and after a command
         return False
-    # After a revision has failed, `op` keeps its context. Only `alembic.context` shows that the command has ended.
-    return (
-        context.connection is connection
-        and context.config is getattr(sys.modules["alembic.context"], "config", None)
-        and context.version_table not in text
+    # `op` also has its context while Alembic only asks questions, and after a revision has failed. The callers
+    # tell the difference: Alembic requires this name in each script.
+    return context.connection is connection and any(
+        "down_revision" in frame.f_globals for frame, _ in walk_stack(currentframe())
     )
 
 

@@ -47,7 +47,7 @@ def execute(
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
-    transaction = Transaction.for_statement(session) if in_transaction else None
+    transaction = Transaction.for_statement(session, writes=False) if in_transaction else None
     if transaction is not None:
         return execute_in(
             session, transaction, statement, [adapt_row(statement, parameters)], options

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 from alembic import command
@@ -34,6 +35,9 @@ STEPS = {
     "rebuild": "with op.batch_alter_table('sale') as table: table.alter_column('note', nullable=False)",
     "pragma": "op.execute('PRAGMA foreign_keys = OFF')",
     "fail": "1 / 0",
+    "named": "op.execute(\"UPDATE sale SET note = upper(note) WHERE note <> 'alembic_version'\")",
+    "create": "op.create_table('other', sa.Column('id', sa.Integer))",
+    "idle": "assert not op.get_bind().connection.driver_connection.in_transaction",
 }
 Writer = Callable[[], AbstractContextManager[Traffic]]
 
@@ -71,7 +75,9 @@ def project(folder: Path, connection: Connection, steps: str) -> Config:
     return config
 
 
-@pytest.mark.parametrize("steps", ["update", "update add", "many rebuild", "read one rebuild"])
+@pytest.mark.parametrize(
+    "steps", ["update", "named", "update add", "many rebuild", "read one rebuild"]
+)
 def test_rows_are_used_before_the_first_alter(
     tmp_path: Path, connection: Connection, writer: Writer, steps: str
 ) -> None:
@@ -107,3 +113,27 @@ def test_after_a_failed_revision_the_connection_is_an_ordinary_one(
             command.upgrade(config, "b")
         connection.exec_driver_sql("SELECT * FROM sale").all()
         assert (traffic.holds, traffic.is_held) == (1, False)
+
+
+def test_after_a_question_the_transaction_is_an_ordinary_one(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "add")
+    command.stamp(config, "b")
+    connection.commit()
+    with writer() as traffic, connection.begin() as transaction:
+        command.check(config)
+        connection.exec_driver_sql("SELECT * FROM sale").all()
+        transaction.rollback()
+    assert traffic.holds == 0
+
+
+def test_with_the_levels_of_sqlite3_only_a_write_begins_the_transaction(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    driver: Any = connection.connection.driver_connection
+    driver.isolation_level = "DEFERRED"
+    config = project(tmp_path, connection, "read idle create idle pragma idle update")
+    with writer() as traffic:
+        command.upgrade(config, "b")
+    assert traffic.holds == 1

@@ -96,12 +96,35 @@ SQL_TEXT = re.compile(
 )
 # The code for a piece of SQL that is looked for. A keyword alone is a member of a set in a tree.
 SQL_PIECE = re.compile(r"""f?['"](--.|.*\b[A-Z]{4,}( [A-Z]{2}|\(| ['"]$).*)""")
+# A regular expression with a verb of SQL.
+SQL_PATTERN = re.compile(
+    r"SELECT|INSERT|UPDATE|DELETE|REPLACE|CREATE|ALTER|DROP|PRAGMA|BEGIN|COMMIT"
+)
+
+
+def _names_of_sql(module: ast.Module) -> set[ast.expr]:
+    """The uses of a text in functions that take it with a connection, a cursor or a statement."""
+    found: set[ast.expr] = set()
+    for function in ast.walk(module):
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            parameters = {each.arg: each.annotation for each in function.args.args}
+            if not parameters.keys().isdisjoint({"connection", "cursor", "statement"}):
+                texts = {
+                    name
+                    for name in parameters.keys() & {"text", "statement", "query"}
+                    if (annotation := parameters[name]) and ast.unparse(annotation) == "str"
+                }
+                names = (each for each in ast.walk(function) if isinstance(each, ast.Name))
+                found.update(each for each in names if each.id in texts)
+    return found
 
 
 def searches_of_sql(code: str) -> list[str]:
     """The expressions that look for something in SQL, or for SQL in something."""
-    found = []
-    for node in ast.walk(ast.parse(code)):
+    found, module = [], ast.parse(code)
+    sql_names = _names_of_sql(module)
+    for node in ast.walk(module):
+        patterns: list[ast.expr] = []
         match node:
             case ast.Compare(piece, [ast.In() | ast.NotIn()], [text]):
                 texts, pieces = [text], [piece]
@@ -111,10 +134,14 @@ def searches_of_sql(code: str) -> list[str]:
                     texts, pieces = [owner], arguments[:1]
                 if method in PATTERN_METHODS:
                     texts += arguments[-1:]
+                if method in PATTERN_METHODS | {"compile"} and ast.unparse(owner) == "re":
+                    patterns = arguments[:1]
             case _:
                 continue
-        if any(SQL_TEXT.fullmatch(ast.unparse(each)) for each in texts) or any(
-            SQL_PIECE.fullmatch(ast.unparse(each)) for each in pieces
+        if (
+            any(SQL_TEXT.fullmatch(ast.unparse(each)) or each in sql_names for each in texts)
+            or any(SQL_PIECE.fullmatch(ast.unparse(each)) for each in pieces)
+            or any(SQL_PATTERN.search(ast.unparse(each)) for each in patterns)
         ):
             found.append(ast.unparse(node))
     return found
@@ -133,10 +160,17 @@ def searches_of_sql(code: str) -> list[str]:
         "packing.replace(' ELSE ', other)",
         "TOKEN.findall(sql)",
         "re.sub('a', 'b', index_sql)",
+        "re.compile('(INSERT|UPDATE)', re.IGNORECASE)",
     ],
 )
 def test_a_search_of_sql_is_found(code: str) -> None:
     assert searches_of_sql(code) == [code]
+
+
+@pytest.mark.parametrize("code", ["table not in text", "_WRITE.match(text)"])
+def test_a_text_that_comes_with_a_connection_is_sql(code: str) -> None:
+    assert searches_of_sql(f"def f(connection, text: str): {code}") == [code]
+    assert searches_of_sql(f"def f(error, text: str): {code}") == []
 
 
 # The searches that remain. The list must be exact, so it cannot hide a new one.
@@ -144,7 +178,7 @@ KNOWN_SEARCHES = {
     # The driver's own first statement, which no text of a program can begin with.
     "pyrqlite/_engine/dry_run.py": 1,
     # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
-    "django_rqlite/bindings.py": 4,
+    "django_rqlite/bindings.py": 5,
     # Django's introspection parses definitions itself, and needs them shorter.
     "django_rqlite/introspection.py": 1,
 }

@@ -126,16 +126,20 @@ def pipelining(session: Session) -> Iterator[None]:
 @contextmanager
 def migrating(session: Session, *, checks_keys: bool) -> Iterator[None]:
     """Return a pipeline in which tables can be rebuilt."""
+    was_open = session.transaction is not None and session.transaction.is_open
     with pipelining(session):
-        assert session.transaction is not None
-        session.transaction.begin_migration()
+        transaction = session.transaction
+        assert transaction is not None
+        transaction.begin_migration()
         if checks_keys:
-            session.transaction.history.check_keys_at_commit()
+            transaction.history.check_keys_at_commit()
         before, session.is_migrating = session.is_migrating, True
         try:
             yield
         finally:
             session.is_migrating = before
+    if session.mode.like_sqlite3 and not (was_open or transaction.lock.holder):
+        transaction.postpone()
 
 
 def _savepoint(session: Session, name: str) -> None:

@@ -133,10 +133,22 @@ class Transaction:
         `writes` says whether the statement writes rows. Returns None if it is applied at once.
         """
         cls.drop_refused(session)
-        mode = session.mode
+        mode, old = session.mode, session.transaction
+        if mode.like_sqlite3 and old is not None and old.status is Status.IDLE:  # see `postpone`
+            old.is_explicit = True
+            if not writes:
+                old.discard()
         if session.transaction is None and not mode.autocommit and (writes or mode.is_always_open):
             session.transaction = cls(session, mode.isolation, is_explicit=mode.like_sqlite3)
         return session.transaction
+
+    def postpone(self) -> None:
+        """Leave it to the next statement whether a transaction begins, if this one is still empty.
+
+        With the levels of `sqlite3` only a write begins one. That then goes on with this one.
+        """
+        if self.history.is_empty and not self.history.checks_keys:
+            self.is_explicit = False
 
     @staticmethod
     def drop_refused(session: Session) -> None:
