@@ -137,7 +137,9 @@ class Oracle:
         before = self.db.last_insert_rowid()
         rows = rows_as_text(list(self.db.execute(sql, step.parameters)), ordered=step.is_ordered)
         rowid, changes = self.functions
-        outcome = Outcome("", rows, self._columns, changes if step.is_write else None)
+        # In SQLite 3.53, ADD COLUMN describes the query by which it checks the rows.
+        columns = () if sql.startswith("ALTER") else self._columns
+        outcome = Outcome("", rows, columns, changes if step.is_write else None)
         if not step.is_insert:
             return outcome
         table = re.findall(r"INTO (\w+)", sql)[0]

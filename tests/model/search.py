@@ -96,8 +96,8 @@ class Checker(ExitStack):
 def _load_apsw(folder: Path) -> ModuleType:
     """Load a second apsw. The driver keeps the installed one."""
     spec = PathFinder.find_spec("apsw", [str(folder)])
-    assert spec, f"run: pip install --target {folder} apsw==VERSION"
-    assert spec.loader
+    if spec is None or spec.loader is None:
+        raise SystemExit(f"with this Python, run: pip install --target {folder} apsw==VERSION")
     with mock.patch.dict(sys.modules):
         module = module_from_spec(spec)
         spec.loader.exec_module(module)
