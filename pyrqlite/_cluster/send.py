@@ -343,7 +343,7 @@ class _Failover:
         self._response = response
         if self.proxy is not None:
             return None  # it redirects though it was not asked to
-        if self._probe is not None and not self._probe.alive:
+        if self._probe is not None and not self._probe.alive and self._nodes.known == [node]:
             self._probe = (
                 None  # at a load balancer it has met a frozen node; the next may learn more
             )

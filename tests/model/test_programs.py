@@ -153,3 +153,24 @@ def test_a_new_key_is_not_that_of_a_row_which_was_read(
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)",)
     assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+
+
+@pytest.mark.parametrize("key", [1, 9], ids=["a row", "no row"])
+@pytest.mark.parametrize(
+    "first", ["SELECT 1", "SELECT n FROM t WHERE id = 2", "UPDATE t SET n = 5 WHERE id = {}"]
+)
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_a_transaction_sees_one_set_of_columns(
+    checker: Checker, reads_first: bool, first: str, key: int
+) -> None:
+    steps = (
+        Step(1, "execute", "UPDATE t SET n = 0 WHERE id = 1"),
+        Step(0, "begin"),
+        *[Step(0, "execute", "SELECT n FROM t WHERE id = 3")] * reads_first,
+        Step(0, "execute", first.format(key)),
+        Step(0, "execute", f"SELECT * FROM t WHERE id = {key}"),
+        Step(1, "execute", "ALTER TABLE t ADD extra DEFAULT 4"),
+        Step(0, "execute", "SELECT * FROM t WHERE id = 2"),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, n)", "INSERT INTO t VALUES (1, 1), (2, 2)")
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None

@@ -53,6 +53,9 @@ _TOO_BUSY = (
     "other clients change what this transaction has read faster than it can be validated: run the transaction "
     "again, or lock what it reads"
 )
+_OTHER_SCHEMA = (
+    "another client has changed the schema of what this transaction uses: run the transaction again"
+)
 
 
 class Commit:
@@ -232,6 +235,10 @@ def needs_replay(history: History) -> bool:
 def make_consistent(session: Session, history: History) -> Flow[None]:
     """Raise SerializationError if the reads could not have been made at one moment."""
     if history.schemas.spans_versions:
+        if history.workspace is not None:  # it would repeat its reads with the old columns
+            schema = yield from current_schema(session)
+            if schema is None or not history.fits_workspace(schema):
+                raise SerializationError(_OTHER_SCHEMA)
         due = [each for each in history.observations if each.is_repeatable]
         yield from repeat(session, history, due)
         history.schemas.note_one_version()
@@ -285,6 +292,4 @@ def _validate_plans(session: Session, history: History) -> Flow[None]:
     if schema is None or not history.means_same_in(
         schema, session.database.schema_cache.time_of(schema)
     ):
-        raise SerializationError(
-            "another client has changed the schema of what this transaction uses: run the transaction again"
-        )
+        raise SerializationError(_OTHER_SCHEMA)

@@ -493,13 +493,16 @@ class History:
         statements: Iterable[Observation | Write] = (*self.writes, *self.observations)
         return (
             not self._compacted
-            and self._fits_workspace(schema)
+            and self.fits_workspace(schema)
             and all(each.find_access(schema) == each.access for each in statements)
             and self.schemas.writes_hold_for(schema)
         )
 
-    def _fits_workspace(self, schema: Schema) -> bool:
-        """The workspace repeats its reads by its own schema, whose indexes also give the regions of covers."""
+    def fits_workspace(self, schema: Schema) -> bool:
+        """Return whether the results of the workspace hold by another schema.
+
+        It repeats its reads by its own schema, whose indexes also give the regions of covers.
+        """
         if self.workspace is None or not self._local:
             return True
         old = self.workspace.schema
