@@ -221,6 +221,15 @@ class DatabaseWrapper(SQLiteWrapper):
         """Close the connection. Writes that were not committed are lost, with a warning."""
         BaseDatabaseWrapper.close(self)
 
+    def close_if_unusable_or_obsolete(self) -> None:
+        """Close the connection if it is old, or has had an error. Django calls this between two requests.
+
+        A new connection costs no request. A ping would wait for a missing leader, and delay the next page.
+        """
+        if self.errors_occurred:
+            self.close()
+        super().close_if_unusable_or_obsolete()
+
     def is_usable(self) -> bool:
         """Return whether the cluster answers."""
         try:

@@ -8,6 +8,7 @@ import threading
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
@@ -185,6 +186,17 @@ class TestConnections:
         dead.connection = pyrqlite.connect("http://127.0.0.1:1", autocommit=True)
         assert not dead.is_usable()
         dead.close()
+
+    @pytest.mark.parametrize("age", [0, None])
+    def test_the_end_of_a_failed_page_sends_nothing(self, age: int | None) -> None:
+        """Without a leader, a ping would keep the worker for as long as the page has waited."""
+        other = DatabaseWrapper({**connection.settings_dict, "CONN_MAX_AGE": age}, "default")
+        with pytest.raises(OperationalError), other.cursor() as cursor:
+            cursor.execute("SELECT abs(-9223372036854775807 - 1)")
+        with mock.patch.object(other.connection, "run") as run:
+            other.close_if_unusable_or_obsolete()
+        assert not run.called
+        assert other.connection is None
 
     def test_threads_have_their_own(self) -> None:
         assert in_a_thread(lambda: connection.connection is None)
