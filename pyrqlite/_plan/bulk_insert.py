@@ -50,8 +50,12 @@ def is_packable(statement: Statement) -> bool:
     return False
 
 
-def may_add_own_parents(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether a later row may add the parent of an earlier one, which would pass if they were packed."""
+def may_hide_orphan(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether a later row may hide that an earlier one has violated a foreign key.
+
+    SQLite looks for orphans at the end of a statement. If the rows were packed, a later one could first add the
+    parent, change the child, or raise an error that undoes more.
+    """
     table = written_table(statement, schema)
     if table is None or schema is None or not schema.enforces_foreign_keys:
         return False
@@ -59,7 +63,31 @@ def may_add_own_parents(statement: Statement, schema: Schema | None) -> bool:
         [fold(table.name)],
         lambda name: (each for trigger in schema.triggers_on(name) for each in trigger.writes),
     )
-    return any(key.parent in written and not key.is_deferred for key in table.foreign_keys)
+    triggers = [each.definition for name in written for each in schema.triggers_on(name)]
+    nodes = [node for each in (statement.tree, *triggers) for node in each.walk(tree.Node)]
+    tables = [schema.tables[name] for name in written if name in schema.tables]
+    resolutions = {
+        each.resolution
+        for each in nodes
+        if isinstance(each, tree.Insert | tree.Update | tree.Raise)
+    }
+    may_replace = "REPLACE" in resolutions or any(each.resolves_conflicts for each in tables)
+    may_end = not resolutions.isdisjoint(("ROLLBACK", "FAIL"))
+    changed = {
+        each.target.name.folded
+        for each in nodes
+        if isinstance(each, tree.Write) and (not isinstance(each, tree.Insert) or each.has_update)
+    }
+    for child in schema.tables.values() if may_replace else tables:
+        name = fold(child.name)
+        for key in (each for each in child.foreign_keys if not each.is_deferred):
+            if name in written and (
+                key.parent in written or name in changed or may_replace or may_end
+            ):
+                return True
+            if may_replace and key.parent in written and not key.has_action:
+                return True
+    return False
 
 
 def _is_self_contained(node: tree.Node) -> bool:

@@ -12,7 +12,7 @@ from typing import Self
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
-from pyrqlite._plan.bulk_insert import is_packable, may_add_own_parents
+from pyrqlite._plan.bulk_insert import is_packable, may_hide_orphan
 from pyrqlite._plan.columns import (
     HEX,
     ResultColumns,
@@ -238,7 +238,7 @@ class WritePlan(Plan):
     @cached_property
     def is_packable(self) -> bool:
         """Whether many rows of values can travel as one JSON text."""
-        return is_packable(self.statement) and not may_add_own_parents(self.statement, self.schema)
+        return is_packable(self.statement) and not may_hide_orphan(self.statement, self.schema)
 
     @cached_property
     def makes_rowid(self) -> bool:

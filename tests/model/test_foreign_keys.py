@@ -79,3 +79,41 @@ def test_another_key_of_a_tree(checker: Checker) -> None:
 def test_actions(checker: Checker) -> None:
     for actions in islice(product(ACTIONS, repeat=3), 0, None, max(1, round(31 / SCALE))):
         assert checker.difference(program(*actions, *WRITES)) is None, actions
+
+
+# In each, the first row alone leaves an orphan.
+@pytest.mark.parametrize(
+    ("sql", "rows"),
+    [
+        ("REPLACE INTO child VALUES (?, ?, 0)", [(5, 9), (5, 1)]),
+        (
+            "INSERT INTO child VALUES (?, ?, 0) ON CONFLICT DO UPDATE SET parent = excluded.parent",
+            [(5, 9), (5, 1)],
+        ),
+        ("INSERT OR ROLLBACK INTO child VALUES (?, ?, 0)", [(5, 9), (1, 1)]),
+        ("INSERT INTO child VALUES (?, ?, ?)", [(5, 9, 0), (6, 1, 6)]),
+        ("REPLACE INTO parent VALUES (?, ?)", [(2, "a"), (1, "b")]),
+        ("INSERT INTO inbox VALUES (?, ?)", [(5, 2), (2, 1)]),
+    ],
+    ids=["replace", "upsert", "or rollback", "raise", "parent", "trigger"],
+)
+def test_a_later_row_of_executemany_hides_no_orphan(
+    checker: Checker, sql: str, rows: list[tuple[object, ...]]
+) -> None:
+    setup = [
+        "CREATE TABLE parent (id INTEGER PRIMARY KEY, name UNIQUE)",
+        "CREATE TABLE child (id INTEGER PRIMARY KEY, parent REFERENCES parent, n)",
+        "CREATE TABLE inbox (id, parent)",
+        "CREATE TRIGGER sorted AFTER INSERT ON inbox BEGIN INSERT INTO parent VALUES (new.id, NULL); "
+        "INSERT INTO child VALUES (new.id, new.parent, 0); END",
+        "INSERT INTO parent VALUES (1, 'a'); INSERT INTO child VALUES (1, 1, 0)",
+    ]
+    if len(rows[0]) == 3:
+        setup.append(
+            "CREATE TRIGGER six AFTER INSERT ON child WHEN new.n = 6 BEGIN SELECT RAISE(ROLLBACK, 'six'); END"
+        )
+    write = Step(0, "executemany", sql, rows)
+    # After a write with LIMIT in a subquery the server runs the others, as a dry run.
+    other = "UPDATE child SET n = 1 WHERE id IN (SELECT id FROM child LIMIT 1)"
+    steps = (write, Step(0, "begin"), Step(0, "execute", other), write, Step(0, "commit"))
+    assert checker.difference(Program(tuple(setup), steps, ("autocommit",))) is None
