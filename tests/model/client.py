@@ -99,12 +99,11 @@ class Client:
     def _new_keys(self, step: Step, told: Outcome) -> tuple[int | None, ...]:
         """Return the automatic key of each row. A query would change what the driver knows, so avoid it."""
         assert step.keys
-        table, tags, _ = step.keys
+        tags = step.keys.tags
         if len(tags) == 1 and told.lastrowid and "DO UPDATE" not in step.sql:
             return (told.lastrowid if told.rowcount else None,)
         was_open = self.connection.in_transaction
-        sql = f"SELECT tag, id FROM {table} WHERE tag BETWEEN ? AND ?"
-        found = dict(self.connection.execute(sql, (tags[0], tags[-1])).fetchall())
+        found = dict(self.connection.execute(step.keys.query, (tags[0], tags[-1])).fetchall())
         if not was_open:
             self.connection.rollback()
         return tuple(found.get(tag) for tag in tags)

@@ -192,7 +192,8 @@ class Model:
 
     def _judge_conflict(self, step: Step, told: Outcome) -> None:
         is_for_key = self.has_rival_for_keys and any(
-            each.keys and each.sql[:40] in told.message for each, _ in self._events
+            each.keys and (each.sql[:40] in told.message or each.keys.query in told.message)
+            for each, _ in self._events
         )
         if self.may_have_old_schema and "changed the schema" in told.message:
             self.may_have_old_schema = False

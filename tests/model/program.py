@@ -27,6 +27,11 @@ class NewKeys(NamedTuple):
     tags: tuple[int, ...]  # the column `tag` of each row, by which its key is found
     sql: str  # the statement for the model, in which `new_key(0)` is the first key
 
+    @property
+    def query(self) -> str:
+        """The query by which the checker learns the keys. It takes the first and the last tag."""
+        return f"SELECT tag, id FROM {self.table} WHERE tag BETWEEN ? AND ?"
+
 
 class Step(NamedTuple):
     """One call of one client."""

@@ -138,8 +138,9 @@ def test_ddl_fits_the_earlier_results(checker: Checker) -> None:
 
 @pytest.mark.parametrize("earlier_inserts", [0, 2], ids=["new range", "old range"])
 @pytest.mark.parametrize("removal", [Step(1, "execute", "DELETE FROM t"), Step(0, "restore")])
+@pytest.mark.parametrize("mode", ["serializable", "sqlite3"])
 def test_a_new_key_is_not_that_of_a_row_which_was_read(
-    checker: Checker, removal: Step, earlier_inserts: int
+    checker: Checker, mode: Mode, removal: Step, earlier_inserts: int
 ) -> None:
     def insert(tag: int) -> Step:
         keys = NewKeys("t", (tag,), f"INSERT INTO t VALUES (new_key(0), {tag})")
@@ -152,7 +153,7 @@ def test_a_new_key_is_not_that_of_a_row_which_was_read(
         *(Step(0, "begin"), Step(0, "execute", "SELECT * FROM t"), removal, insert(9)),
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)",)
-    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+    assert checker.difference(Program(setup, steps, (mode, "autocommit"))) is None
 
 
 @pytest.mark.parametrize("key", [1, 9], ids=["a row", "no row"])

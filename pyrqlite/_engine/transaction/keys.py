@@ -125,7 +125,9 @@ def _key_of_sqlite(
             )
             results = (yield from transaction.run_after_writes(query)).results
         else:
-            results = (yield from send_query(session, query)).results
+            probe = _probe(session, transaction)
+            results = (yield from send_query(session, [*query, *probe.items])).results
+            probe.take(results[len(query) :])
         if results[0].error is not None:  # the schema is old, and the INSERT itself will tell
             return None
         [[largest, reserved]] = results[0].values
