@@ -175,3 +175,19 @@ def test_a_transaction_sees_one_set_of_columns(
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, n)", "INSERT INTO t VALUES (1, 1), (2, 2)")
     assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+
+
+def test_the_next_key_of_a_dry_run_fits_the_earlier_results(checker: Checker) -> None:
+    keys = NewKeys("t", (9,), "INSERT INTO t VALUES (new_key(0), 9)")
+    steps = (
+        Step(1, "execute", "INSERT INTO t VALUES (1, 1)"),
+        Step(0, "backup"),
+        Step(1, "executescript", "INSERT INTO t VALUES (2, 2); INSERT INTO other VALUES (1)"),
+        Step(0, "begin"),
+        Step(0, "execute", "UPDATE t SET tag = 5 WHERE id = 1"),
+        Step(0, "execute", "SELECT * FROM other"),
+        Step(1, "restore"),
+        Step(0, "execute", "INSERT INTO t (tag) VALUES (9)", (), keys, True),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)", "CREATE TABLE other (n)")
+    assert checker.difference(Program(setup, steps, ("sqlite3", "autocommit"), fk=False)) is None

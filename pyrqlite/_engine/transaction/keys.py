@@ -123,7 +123,10 @@ def _key_of_sqlite(
             transaction.dry_runs.note_cause(
                 f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
             )
-            results = (yield from transaction.run_after_writes(query)).results
+            found = yield from transaction.run_after_writes(query)
+            results = found.results
+            if transaction.shows_one_state():
+                history.note_success(found.time)
         else:
             probe = _probe(session, transaction)
             results = (yield from send_query(session, [*query, *probe.items])).results
