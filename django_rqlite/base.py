@@ -225,8 +225,9 @@ class DatabaseWrapper(SQLiteWrapper):
         """Close the connection if it is old, or has had an error. Django calls this between two requests.
 
         A new connection costs no request. A ping would wait for a missing leader, and delay the next page.
+        With CONN_HEALTH_CHECKS the user has asked for pings.
         """
-        if self.errors_occurred:
+        if self.errors_occurred and not self.settings_dict["CONN_HEALTH_CHECKS"]:
             self.close()
         super().close_if_unusable_or_obsolete()
 
