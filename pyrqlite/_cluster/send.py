@@ -344,9 +344,8 @@ class _Failover:
         if self.proxy is not None:
             return None  # it redirects though it was not asked to
         if self._probe is not None and not self._probe.alive and self._nodes.known == [node]:
-            self._probe = (
-                None  # at a load balancer it has met a frozen node; the next may learn more
-            )
+            # At a load balancer it has met a frozen node; the next may learn more.
+            self._probe = None
         limit = self._cluster.max_redirects
         if limit is not None and self._redirects > limit:
             if self._kind is not RequestKind.READ:

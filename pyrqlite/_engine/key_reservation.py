@@ -31,14 +31,14 @@ from pyrqlite.errors import DatabaseError
 _PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 
 
-class Probe(NamedTuple):
+class Piggyback(NamedTuple):
     """Queries that share the snapshot in which keys are found to be free, and who takes their results."""
 
     items: Sequence[Item] = ()
     take: Callable[[Sequence[Result]], None] = lambda _: None
 
 
-NO_PROBE = Probe()
+NO_PIGGYBACK = Piggyback()
 
 
 def reserve_keys(
@@ -48,7 +48,7 @@ def reserve_keys(
     after: int = 0,
     *,
     is_recent: bool = False,
-    probe: Probe = NO_PROBE,
+    piggyback: Piggyback = NO_PIGGYBACK,
 ) -> Flow[int | None]:
     """Return the first of `count` consecutive keys above `after` and all committed ones; None if there is no room.
 
@@ -56,7 +56,7 @@ def reserve_keys(
     """
     ranges, name = session.database.row_keys, fold(table.name)
     if not is_recent:
-        after = max(after, (yield from key_to_follow(session, table, probe)))
+        after = max(after, (yield from key_to_follow(session, table, piggyback)))
     yield from _wait_for_range(session, name)
     first = ranges.take(name, count, after)
     if first is not None:
@@ -65,7 +65,7 @@ def reserve_keys(
         session.database.local is not None or not call_options(session.options).read_kind.led
     )
     size = ranges.size(name, count, is_far=avoids_leader and not session.mode.like_sqlite3)
-    reserve = partial(_reserve, session, table, size, after, probe)
+    reserve = partial(_reserve, session, table, size, after, piggyback)
     with ranges.reserving(name):
         following = yield from retry_missing_table(
             session, VERSIONS, lambda: retry_missing_table(session, ROW_KEYS, reserve)
@@ -76,7 +76,7 @@ def reserve_keys(
     return following - size
 
 
-def key_to_follow(session: Session, table: Table, probe: Probe) -> Flow[int]:
+def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[int]:
     """Return a key that new ones must exceed, and end the range of this process if others have passed it.
 
     Keys follow time: else a reader of `WHERE id > last` would miss rows, even of writers that never overlap.
@@ -85,8 +85,8 @@ def key_to_follow(session: Session, table: Table, probe: Probe) -> Flow[int]:
     before = ranges.stop(name)
     if not before and not ranges.is_reserving(name):
         return 0  # any range will be newer than this call
-    result, *probed = (yield from send_query(session, [last_keys(table), *probe.items])).results
-    probe.take(probed)
+    result, *others = (yield from send_query(session, [last_keys(table), *piggyback.items])).results
+    piggyback.take(others)
     # If a table is missing, the next reservation makes it or reports it.
     largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
     yield from _wait_for_range(session, name)
@@ -108,14 +108,14 @@ def _wait_for_range(session: Session, table: str) -> Flow[None]:
 
 
 def _reserve(
-    session: Session, table: Table, size: int, after: int, probe: Probe
+    session: Session, table: Table, size: int, after: int, piggyback: Piggyback
 ) -> Flow[int | None]:
     """Reserve so many keys on the server, and return the one that follows them."""
     items = reservation(table, size, after)
-    sent = [*items, *_notes(session, table), *probe.items]
+    sent = [*items, *_notes(session, table), *piggyback.items]
     answer = yield from send_repeatable(session, sent, REQUEST)
     results = [result.check() for result in answer.results]
-    probe.take(results[len(sent) - len(probe.items) :])
+    piggyback.take(results[len(sent) - len(piggyback.items) :])
     update, query = results[len(items) - 2 : len(items)]
     following: int = query.values[0][0]
     return following if update.rows_affected and following < LARGEST_KEY else None

@@ -334,10 +334,6 @@ class History:
         self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
         self._index_reads(observation)
 
-    def note_success(self, time: int) -> None:
-        """Have the earlier results hold at this time too, at which a write has succeeded."""
-        self.read_set.add({}, time)
-
     def assume(self, premise: Premise, regions: Set[Region], time: int) -> None:
         """Note what the success of an INSERT rests on, as of this time."""
         self.premises.add(premise, regions, time)

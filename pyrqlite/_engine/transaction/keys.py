@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._engine.key_reservation import (
-    NO_PROBE,
+    NO_PIGGYBACK,
     KeyedRows,
-    Probe,
+    Piggyback,
     reserve_keys,
     with_keys,
     with_next_key,
@@ -88,24 +88,22 @@ def _reserved_key(
         count,
         after,
         is_recent=name in own.taken,
-        probe=_probe(session, transaction),
+        piggyback=_piggyback(session, transaction),
     )
     if first is not None:
         own.taken[name] = first + count - 1
     return first
 
 
-def _probe(session: Session, transaction: Transaction) -> Probe:
+def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
     """Have earlier results hold when the key is found. It may be that of a row which was read, and is gone now."""
     if not (transaction.shows_one_state() and transaction.history.read_set.times):
-        return NO_PROBE
+        return NO_PIGGYBACK
 
     def take(results: Sequence[Result]) -> None:
-        time = session.database.clock.read(results[0])
-        transaction.confirm(results[1:], time)
-        transaction.history.note_success(time)
+        transaction.advance(results[1:], session.database.clock.read(results[0]))
 
-    return Probe([TIME, *transaction.probes()], take)
+    return Piggyback([TIME, *transaction.probes()], take)
 
 
 def _key_of_sqlite(
@@ -123,14 +121,11 @@ def _key_of_sqlite(
             transaction.dry_runs.note_cause(
                 f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
             )
-            found = yield from transaction.run_after_writes(query)
-            results = found.results
-            if transaction.shows_one_state():
-                history.note_success(found.time)
+            results = (yield from transaction.run_after_writes(query)).results
         else:
-            probe = _probe(session, transaction)
-            results = (yield from send_query(session, [*query, *probe.items])).results
-            probe.take(results[len(query) :])
+            piggyback = _piggyback(session, transaction)
+            results = (yield from send_query(session, [*query, *piggyback.items])).results
+            piggyback.take(results[len(query) :])
         if results[0].error is not None:  # the schema is old, and the INSERT itself will tell
             return None
         [[largest, reserved]] = results[0].values

@@ -331,6 +331,16 @@ class Transaction:
         for result in results:
             self.history.read_set.confirm(result, time)
 
+    def advance(self, results: Sequence[Result], time: int) -> None:
+        """Do as `confirm`, for a snapshot of which the program learns something.
+
+        A new key or the success of a write rests on no region, but may contradict an earlier result. So those
+        have to hold at this time too.
+        """
+        self.confirm(results, time)
+        if self.shows_one_state():
+            self.history.read_set.add({}, time)
+
     def check_consistent(self) -> Flow[None]:
         """Abort and raise SerializationError if what was read was never the state of the database."""
         if not self.history.is_consistent:
@@ -408,7 +418,7 @@ class Transaction:
             self._session, [*probes, *earlier, *items], has_keys_off=self.history.has_keys_off
         )
         check_version(self._session, found.clock)
-        self.confirm(found.results[: len(probes)], found.time)
+        self.advance(found.results[: len(probes)], found.time)
         found = found._replace(results=found.results[len(probes) :])
         self.check_usable()
         error = self.history.failure_in(found.results) or self.history.change_in(found.results)

@@ -188,9 +188,6 @@ def _run(
     observation.is_volatile = bool(outcome.rows) and transaction.history.returns_volatile(write)
     if not write.is_certain:
         transaction.history.observe(observation)
-    elif transaction.shows_one_state():
-        # Its success rests on no region, but it may contradict an earlier result: the key was taken then.
-        transaction.history.note_success(found.time)
     previous = transaction.schema or session.database.schema_cache.schema
     write.schema_after = schema_from_results(others, previous) if others else None
     write.result = observation
