@@ -215,6 +215,18 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
     return RunningServer(request.param, running.url)
 
 
+@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
+def enforcing(request: pytest.FixtureRequest) -> Iterator[str]:
+    """The URL of a new server with -fk, of each kind in turn."""
+    from rqlite_embedded import EmbeddedServer, Options
+
+    if request.param == "rqlited":
+        yield request.getfixturevalue("rqlited_factory")(NodeOptions(foreign_keys=True)).url
+    else:
+        with EmbeddedServer(None, Options(fk=True)) as server:
+            yield server.url
+
+
 @pytest.fixture
 def without_workspace(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests of dry runs: the server has to run every statement, however simple it is."""

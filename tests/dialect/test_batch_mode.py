@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -12,10 +12,7 @@ from alembic.operations import Operations
 from sqlalchemy import Column, Connection, Engine, Integer, NullPool, create_engine, exc, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from rqlite_embedded import EmbeddedServer, Options
 from tests.busy_writer import busy_writer
-from tests.rqlited import NodeOptions, running_node
-from tests.servers import fresh
 
 Run = Callable[[Callable[[Connection], None]], None]
 # Longer than the name that Alembic gives to the copy.
@@ -32,22 +29,6 @@ def with_child(action: str, row: str = "1, 'a'") -> str:
     INSERT INTO "order" VALUES ({row})"""
 
 
-@pytest.fixture(
-    scope="module", params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)]
-)
-def enforcing(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[str]:
-    """The URL of a server with -fk."""
-    if request.param == "embedded":
-        with EmbeddedServer(None, options=Options(fk=True)) as server:
-            yield server.url
-    else:
-        binary, folder = request.getfixturevalue("rqlited_binary"), tmp_path_factory.mktemp("fk")
-        with running_node(binary, folder, NodeOptions(foreign_keys=True)) as node:
-            yield node.url
-
-
 @pytest.fixture(params=["SERIALIZABLE", "AUTOCOMMIT"])
 def options(request: pytest.FixtureRequest) -> dict[str, Any]:
     return {"isolation_level": request.param, "poolclass": NullPool}
@@ -56,7 +37,6 @@ def options(request: pytest.FixtureRequest) -> dict[str, Any]:
 @pytest.fixture(params=["rqlite", "sqlite+rqlite", "rqlite+aiopyrqlite"])
 def run(request: pytest.FixtureRequest, enforcing: str, options: dict[str, Any]) -> Run:
     """Calls a function with a connection of each dialect."""
-    fresh(enforcing)
     url = enforcing.replace("http", request.param, 1)
 
     async def in_loop(work: Callable[[Connection], None]) -> None:

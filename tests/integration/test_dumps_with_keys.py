@@ -12,9 +12,8 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite.admin._files import StatementsUpload
-from rqlite_embedded import EmbeddedServer, Options
 from tests.rqlited import NodeOptions, running_node
-from tests.servers import RunningServer, fresh
+from tests.servers import RunningServer
 
 Output = pytest.CaptureFixture[str]
 SHOP = """
@@ -27,26 +26,10 @@ ORPHAN = "INSERT INTO sale VALUES ('c', 'nobody');"
 ROWS = 'SELECT * FROM "a ""line" JOIN sale ON id = sale ORDER BY id'
 
 
-@pytest.fixture(
-    scope="module", params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)]
-)
-def enforcing(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[str]:
-    if request.param == "embedded":
-        with EmbeddedServer(None, options=Options(fk=True)) as server:
-            yield server.url
-    else:
-        binary, folder = request.getfixturevalue("rqlited_binary"), tmp_path_factory.mktemp("fk")
-        with running_node(binary, folder, NodeOptions(foreign_keys=True)) as node:
-            yield node.url
-
-
 @pytest.fixture
 def url(enforcing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """A server with -fk. After the test it must enforce the keys as before."""
     monkeypatch.chdir(tmp_path)
-    fresh(enforcing)
     yield enforcing
     with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
         connection.execute("CREATE TABLE tree (id INTEGER PRIMARY KEY, up REFERENCES tree)")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import pytest
 import tenacity
@@ -24,7 +24,6 @@ from pyrqlite._engine.transaction.history import History
 from pyrqlite._transport.io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.plain_http import send_once
-from tests.rqlited import NodeOptions
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
 from tests.worlds import World
@@ -510,17 +509,6 @@ class TestPipeline:
 
 
 class TestForeignKeys:
-    @pytest.fixture
-    def enforcing(self, server: RunningServer, request: pytest.FixtureRequest) -> Iterator[str]:
-        """The address of a server of that kind that enforces them."""
-        if server.kind == "rqlited":
-            yield request.getfixturevalue("rqlited_factory")(NodeOptions(foreign_keys=True)).url
-            return
-        from rqlite_embedded import EmbeddedServer, Options
-
-        with EmbeddedServer(None, Options(fk=True)) as running:
-            yield running.url
-
     def test_pragma_sees_violations_of_the_transaction(self, one: Connection) -> None:
         one.execute("CREATE TABLE child (id INTEGER PRIMARY KEY, t INTEGER REFERENCES t)")
         one.commit()

@@ -14,8 +14,6 @@ import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
 from pyrqlite._protocol.without_foreign_keys import write_request
 from rqlite_embedded import EmbeddedServer, Options
-from tests.rqlited import NodeOptions
-from tests.servers import NodeFactory
 
 FAMILY = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY);
@@ -31,15 +29,9 @@ ALTER TABLE new RENAME TO {table}
 """
 
 
-@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
-def url(request: pytest.FixtureRequest) -> Iterator[str]:
-    """A new server with -fk."""
-    if request.param == "embedded":
-        with EmbeddedServer(None, options=Options(fk=True)) as server:
-            yield server.url
-    else:
-        start: NodeFactory = request.getfixturevalue("rqlited_factory")
-        yield start(NodeOptions(foreign_keys=True)).url
+@pytest.fixture
+def url(enforcing: str) -> str:
+    return enforcing
 
 
 @pytest.fixture

@@ -16,9 +16,7 @@ import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
 from pyrqlite._engine.transaction import commit
 from pyrqlite._plan.definitions import fingerprint
-from rqlite_embedded import EmbeddedServer, Options
 from tests.plain_http import PlainClient
-from tests.rqlited import NodeOptions
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
 from tests.unit.local_node import LocalNode
@@ -295,22 +293,12 @@ def test_a_new_process_hides_no_restore_from_a_commit(
         one.commit()
 
 
-@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
-def enforcing_url(request: pytest.FixtureRequest) -> Iterator[str]:
-    """A server that enforces foreign keys."""
-    if request.param == "rqlited":
-        yield request.getfixturevalue("rqlited_factory")(NodeOptions(foreign_keys=True)).url
-    else:
-        with EmbeddedServer(None, Options(fk=True)) as server:
-            yield server.url
-
-
 @pytest.mark.parametrize("write", ['DELETE FROM "a ""P"', 'REPLACE INTO "a ""P" VALUES (1)'])
-def test_a_new_action_of_the_same_length_is_noticed(enforcing_url: str, write: str) -> None:
+def test_a_new_action_of_the_same_length_is_noticed(enforcing: str, write: str) -> None:
     child = (
         'CREATE TABLE child (id REFERENCES [a "p] ON DELETE CASCADE); INSERT INTO child VALUES (1)'
     )
-    with PlainClient(enforcing_url) as shell, closing(pyrqlite.connect(enforcing_url)) as client:
+    with PlainClient(enforcing) as shell, closing(pyrqlite.connect(enforcing)) as client:
         run(shell, 'CREATE TABLE [a "p] (id INTEGER PRIMARY KEY); INSERT INTO [a "p] VALUES (1)')
         run(shell, "CREATE TABLE [a _p] (id INTEGER PRIMARY KEY); INSERT INTO [a _p] VALUES (1)")
         run(shell, child.replace('"', "_"))
