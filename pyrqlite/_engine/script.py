@@ -34,6 +34,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
+from pyrqlite._plan.unchecked_keys import key_checks
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._sql import tree
@@ -192,6 +193,7 @@ def _attempt(
     used = {ROW_KEYS}  # the tables and views that the plans rest on
     state = ScriptState(session.state, statements)
     items: list[Item] = [*state.lead]
+    unchecked: set[str] = set()  # the tables in which the server may miss an orphan
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
 
@@ -214,8 +216,11 @@ def _attempt(
         cached = session.database.schema_cache.schema
         state.add(planned, cached, is_current=schema is not None or not defined)
         items.append(item(prepared.statement.text, prepared.values))
+        if isinstance(planned, WritePlan) and not options.has_keys_off:
+            unchecked |= planned.unchecked_tables
     if not items:
         return Outcome()
+    items += key_checks(unchecked, statements)
     try:
         answer = yield from send_with_versions(
             session,

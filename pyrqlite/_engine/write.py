@@ -36,8 +36,10 @@ from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA, Region
+from pyrqlite._plan.unchecked_keys import key_checks
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
+from pyrqlite._protocol.without_foreign_keys import raise_violation
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
@@ -78,6 +80,12 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     # Nobody would hear that the assertion of a queued write has failed.
     if options.queue and (yield from has_changed(session, expected)):
         raise OldSchemaError
+    checks = [] if options.has_keys_off else key_checks(plan.unchecked_tables)
+    if checks and options.queue:
+        raise NotSupportedError(
+            "the server's SQLite may skip the check of a foreign key with SET NULL in this write, and a queued "
+            "write cannot be undone: use an upsert in place of REPLACE, or do not queue it"
+        )
     keyed = yield from avoid_reserved_keys(session, plan, rows, is_queued=bool(options.queue))
     prepared = prepare(session, keyed.plan, keyed.rows, options)
     access = prepared.completed.access_for(prepared.given, plan.schema)
@@ -88,7 +96,7 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     try:
         answer = yield from send_with_versions(
             session,
-            batch.items,
+            [*batch.items, *checks],
             options,
             access,
             plan.schema,
@@ -98,12 +106,17 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             begins_with_write=True,
             expected=None if options.queue else expected,
         )
-        outcome = Outcome() if options.queue else batch.outcome(answer.results)
+        results = answer.results
+        if checks:
+            raise_violation(results[-1].error or "")
+            check_all(results)
+            results = results[:-1]
+        outcome = Outcome() if options.queue else batch.outcome(results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
         raise
     if outcome.rowcount >= 0 and len(batch.items) == len(rows) > 1:
-        outcome.changes = answer.results[-1].rows_affected
+        outcome.changes = results[-1].rows_affected
     outcome.infer_changes(counts, len(rows))
     if outcome.lastrowid == NO_ROWID:
         outcome.lastrowid = None

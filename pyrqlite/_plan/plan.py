@@ -39,6 +39,7 @@ from pyrqlite._plan.regions import Partition
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.syntax import resolution
+from pyrqlite._plan.unchecked_keys import unchecked_tables
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._plan.workspace.plan import (
     Seed,
@@ -239,6 +240,11 @@ class WritePlan(Plan):
     def is_packable(self) -> bool:
         """Whether many rows of values can travel as one JSON text."""
         return is_packable(self.statement) and not may_hide_orphan(self.statement, self.schema)
+
+    @cached_property
+    def unchecked_tables(self) -> frozenset[str]:
+        """The tables whose foreign keys the driver has to check after it."""
+        return unchecked_tables(self.statement, self.schema)
 
     @cached_property
     def makes_rowid(self) -> bool:

@@ -8,7 +8,7 @@ error. These requests have their own BEGIN instead, and the server tries every i
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result
@@ -37,6 +37,11 @@ NOTE_SETTING = _OFF[0]
 RESTORE_SETTING = (_OFF[1], *_END[1:])
 # Each item needs the savepoint that the one before has set as its last step. So nothing runs after an error.
 _IF_OK, _OK = "RELEASE _pyrqlite_ok", "SAVEPOINT _pyrqlite_ok"
+# A path without $ is an error, whose message has the path.
+_FAIL_FOR_ROW = (
+    "SELECT json_extract('{}', "
+    "printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
+)
 _VIOLATION = re.compile("<<(a row of .*)>>")
 
 
@@ -47,11 +52,16 @@ def is_expected(result: Result) -> bool:
 
 def check_keys(table: str = "") -> str:
     """Return a query that fails if a row violates a foreign key. `table` is a literal; without it, all count."""
-    # A path without $ is an error, whose message has the path.
-    return (
-        "SELECT json_extract('{}', printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
-        f" FROM pragma_foreign_key_check({table})"
+    return f"{_FAIL_FOR_ROW} FROM pragma_foreign_key_check({table})"
+
+
+def check_keys_of(tables: Iterable[str]) -> str:
+    """Return the same for those of these tables that exist. They are literals."""
+    names = ", ".join(tables)
+    existing = (
+        f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name COLLATE NOCASE IN ({names})"
     )
+    return f"{_FAIL_FOR_ROW} FROM ({existing}) AS child, pragma_foreign_key_check(child.name)"
 
 
 def raise_violation(text: str) -> None:

@@ -117,6 +117,8 @@ class ForeignKey:
     is_deferred: bool  # it is only enforced at the end of a transaction
     parent_columns: tuple[str, ...] = ()  # none for its primary key
     has_action: bool = True  # a change of the parent is refused at once, or changes the children
+    on_delete: str = ""  # as in `tree.ForeignKey`; empty if it is not known
+    on_update: str = ""
 
 
 @dataclass(frozen=True)
@@ -292,6 +294,8 @@ class Table:
                 key.is_deferred,
                 tuple(name.folded for name in key.parent_columns),
                 has_action={key.on_delete, key.on_update} != {"NO ACTION"},
+                on_delete=key.on_delete,
+                on_update=key.on_update,
             )
             for key in self.definition.walk(tree.ForeignKey)
         ]

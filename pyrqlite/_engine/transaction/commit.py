@@ -29,6 +29,7 @@ from pyrqlite._engine.write import check_all
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.unchecked_keys import key_checks
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
@@ -126,9 +127,7 @@ class Commit:
     def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
         session, history = self._session, self._history
-        items = history.items
-        if history.checks_keys:
-            items.append(check_keys())
+        items = [*history.items, *_key_checks(history)]
         if self._lock.holder is not None:
             items.append(lock_queue.release([self._lock.holder]))
         # Other transactions that read these regions conflict with this one.
@@ -161,8 +160,7 @@ class Commit:
                 # A write of a pipeline has failed, perhaps since something that was read has changed.
                 yield from validate(session, history)
             raise failure
-        if history.checks_keys:
-            raise_violation(answer.results[-1].error or "")
+        raise_violation(answer.results[-1].error or "")
         check_all(answer.results)
         note_rowids(history.writes, answer.results)
         return answer.results
@@ -209,6 +207,16 @@ class Commit:
                 is_schema_old = isinstance(newer, OldSchemaError)
             self.conflicts += 1
         raise SerializationError(_TOO_BUSY)
+
+
+def _key_checks(history: History) -> list[str]:
+    """Return the queries that fail for orphans which the writes themselves may not notice."""
+    if history.checks_keys:
+        return [check_keys()]
+    if history.has_keys_off:
+        return []
+    tables = {name for write in history.writes for name in write.unchecked_tables}
+    return key_checks(tables, (each.definition for each in history.writes if each.definition))
 
 
 def _compare_counts(history: History, results: Sequence[Result]) -> None:

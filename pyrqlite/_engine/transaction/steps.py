@@ -235,6 +235,8 @@ class Write:
     provisional: Cells = field(default_factory=dict)
     # The one that it was planned with.
     schema: Schema | None = None
+    # The tables in which the server may store an orphan for it. The commit checks them.
+    unchecked_tables: frozenset[str] = frozenset()
     # Only the commit runs it: see `deferred_copies.py`.
     is_deferred: bool = False
     # It is DDL after such a write, so only the commit finds the rows that violate it.

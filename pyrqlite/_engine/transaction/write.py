@@ -99,6 +99,7 @@ def _attempt(
         steady_table=original.steady_table if options.freeze else None,
         changed=keyed.plan.changed_columns,
         schema=schema,
+        unchecked_tables=original.unchecked_tables,
     )
     write.has_missed_rows = write.changes_schema and bool(transaction.history.deferred)
     if is_deferrable(session, original):
