@@ -99,6 +99,7 @@ def _open_begin(statements: Sequence[Statement]) -> int:
 def _apply(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[None]:
     """Take the settings among these statements, and send the others."""
     kept: list[Statement] = []
+    definitions: list[Statement] = []
     in_transaction = False
     for statement in statements:
         if statement.verb in ("BEGIN", "COMMIT", "END"):
@@ -117,7 +118,9 @@ def _apply(session: Session, statements: Sequence[Statement], options: CallOptio
             continue  # nobody sees its answer
         refuse(statement)
         unread, _ = drop_returning(statement, [])
-        kept.append((yield from apply_settings(session, unread)))
+        kept.append((yield from apply_settings(session, unread, definitions)))
+        if isinstance(statement.tree, tree.CreateTrigger | tree.CreateView):
+            definitions.append(statement)
     if kept:
         yield from _send(session, kept, options)
 

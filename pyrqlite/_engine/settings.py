@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from operator import call
+
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, lock_timeout
+from pyrqlite._plan.settings import definition_with_like, recursive_trigger, with_created
 from pyrqlite._sql import tree
 from pyrqlite._sql.like import with_case_sensitive_like
 from pyrqlite._sql.pragma import (
@@ -17,7 +21,6 @@ from pyrqlite._sql.pragma import (
     reads_own_setting,
     requested_setting,
 )
-from pyrqlite._sql.schema import Schema, Trigger
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
@@ -78,8 +81,13 @@ def _read_setting(session: Session, statement: Statement, options: CallOptions) 
     return (yield from read_plain(session, Query(current, current, ()), options))
 
 
-def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
-    """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
+def apply_settings(
+    session: Session, statement: Statement, definitions: Sequence[Statement] = ()
+) -> Flow[Statement]:
+    """Return the statement as the settings of the connection want it, or raise the error that they lead to.
+
+    `definitions` create the triggers and views of its script so far, which the server has not seen yet.
+    """
     settings = session.state.settings
     if "case_sensitive_like" in settings:
         statement = with_case_sensitive_like(statement)
@@ -96,8 +104,8 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
         match statement.tree:
             case tree.AlterTable(table, "RENAME TO"):
                 yield from _refuse_repointing(session, table.name)
-    if "recursive_triggers" in settings:
-        yield from _refuse_recursion(session, statement)
+    if statement.kind in (StatementKind.READ, StatementKind.WRITE):
+        yield from _refuse_other_effect(session, statement, definitions)
     return statement
 
 
@@ -111,26 +119,31 @@ def _refuse_repointing(session: Session, table: tree.Name) -> Flow[None]:
         )
 
 
-def _refuse_recursion(session: Session, statement: Statement) -> Flow[None]:
-    """Raise NotSupportedError for an INSERT that would do more if the server had recursive triggers."""
-    if statement.verb not in ("INSERT", "REPLACE"):
+def _refuse_other_effect(
+    session: Session, statement: Statement, definitions: Sequence[Statement]
+) -> Flow[None]:
+    """Raise NotSupportedError if a setting would change what a trigger, view or constraint does for a statement."""
+    settings, transaction = session.state.settings, session.transaction
+    recurses = "recursive_triggers" in settings and statement.kind is StatementKind.WRITE
+    minds_case = "case_sensitive_like" in settings
+    if not (recurses or minds_case):
         return
     schema = yield from current_schema(session)
-    if schema is not None and (triggers := _recursive_triggers(statement.tree, schema)):
+    if schema is None:
+        return
+    if transaction is not None and transaction.history.changes_schema:
+        schema = yield from transaction.own_schema()
+    if definitions:
+        schema = with_created(schema, definitions)
+    find: Callable[..., str | None] = schema.keep if statement.recurs else call
+    if recurses and (name := find(recursive_trigger, statement, schema)):
         raise NotSupportedError(
-            f"the server has no recursive triggers, so it would not run {triggers[0].name} for each row: use "
-            "INSERT ... ON CONFLICT DO UPDATE in place of REPLACE, or PRAGMA recursive_triggers = OFF"
+            f"the server has no recursive triggers, so it would not run {name} for each row: use INSERT ... ON "
+            "CONFLICT DO UPDATE in place of REPLACE, WITH RECURSIVE in place of a trigger that fires itself, or "
+            "PRAGMA recursive_triggers = OFF"
         )
-
-
-def _recursive_triggers(insert: tree.Node, schema: Schema) -> list[Trigger]:
-    """Return the triggers that fire themselves, and those for the rows that REPLACE deletes."""
-    if not isinstance(insert, tree.Insert):  # it may do anything to any table that it names
-        return [each for name in insert.walk(tree.Name) for each in schema.triggers_on(name.text)]
-    table = insert.target.name.folded
-    return [
-        trigger
-        for trigger in schema.triggers_on(table)
-        if (trigger.fires_on("INSERT") and table in trigger.inserts)
-        or (trigger.fires_on("DELETE") and insert.resolution == "REPLACE")
-    ]
+    if minds_case and (name := find(definition_with_like, statement, schema)):
+        raise NotSupportedError(
+            f"the server has no case_sensitive_like, so the LIKE in {name} would ignore case: use GLOB there, or "
+            "PRAGMA case_sensitive_like = OFF"
+        )

@@ -6,6 +6,7 @@ one node. GLOB does the same with other signs:
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 
 from pyrqlite._sql import tree
@@ -16,11 +17,24 @@ from pyrqlite.errors import NotSupportedError
 
 # The signs of GLOB lose their meaning, then those of LIKE become signs of GLOB.
 _SIGNS = [("[", "[[]"), ("*", "[*]"), ("?", "[?]"), ("%", "*"), ("_", "?")]
+_LETTER = re.compile("[A-Za-z]")
 
 
 def with_case_sensitive_like(statement: Statement) -> Statement:
     """Return the statement with GLOB in place of each LIKE."""
     return _rewrite_cached(statement) if statement.recurs else _rewrite(statement)
+
+
+def depends_on_case(definition: tree.Node) -> bool:
+    """Return whether it has a LIKE whose pattern may have a letter. SQLite knows only the case of ASCII."""
+    for node in definition.walk(tree.Node):
+        match node:
+            case tree.Like(_, _, "LIKE", pattern) | tree.Call("like", arguments=[pattern, *_]):
+                if not isinstance(pattern, tree.Literal) or _LETTER.search(str(pattern.value)):
+                    return True
+            case tree.Unknown(_, names) if any(name.folded == "like" for name in names):
+                return True
+    return False
 
 
 def _rewrite(statement: Statement) -> Statement:

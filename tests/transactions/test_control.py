@@ -355,6 +355,67 @@ def test_recursive_triggers(one: Connection) -> None:
     one.execute("REPLACE INTO t(id) VALUES (1)")
 
 
+FOLDERS = """
+CREATE TABLE folder (id INT PRIMARY KEY, up INT, name TEXT CHECK (name NOT LIKE '%/%'), size INT, seen INT);
+CREATE TABLE note (id INT PRIMARY KEY ON CONFLICT REPLACE, name TEXT);
+CREATE TABLE code (name TEXT CHECK (name LIKE 'X%'));
+INSERT INTO folder (id, up) VALUES (1, NULL), (2, 1), (3, 2);
+CREATE TRIGGER touch AFTER UPDATE OF name ON folder BEGIN UPDATE folder SET seen = 1 WHERE id = new.id; END
+"""
+
+
+@pytest.mark.parametrize(
+    ("setting", "definition", "sql"),
+    [
+        (
+            "recursive_triggers",
+            "TRIGGER it AFTER DELETE ON folder BEGIN DELETE FROM folder WHERE up = old.id; END",
+            "DELETE FROM folder WHERE id = 1",
+        ),
+        (
+            "recursive_triggers",
+            "TRIGGER it AFTER UPDATE OF size ON folder BEGIN UPDATE folder SET size = 1 WHERE id = new.up; END",
+            "UPDATE folder SET size = 1 WHERE id = 3",
+        ),
+        (
+            "recursive_triggers",
+            "TRIGGER it AFTER DELETE ON note BEGIN DELETE FROM code; END",
+            "INSERT INTO note VALUES (1, 'a')",
+        ),
+        (
+            "case_sensitive_like",
+            "TRIGGER it AFTER INSERT ON note WHEN new.name LIKE 'a%' BEGIN DELETE FROM code; END",
+            "INSERT INTO note VALUES (1, 'A')",
+        ),
+        (
+            "case_sensitive_like",
+            "VIEW it AS SELECT * FROM note WHERE like('a%', name)",
+            "SELECT * FROM it",
+        ),
+    ],
+)
+def test_a_setting_that_the_schema_would_ignore(
+    one: Connection, setting: str, definition: str, sql: str
+) -> None:
+    one.executescript(f"{FOLDERS}; PRAGMA {setting} = ON")
+    refused = pytest.raises(NotSupportedError, match=rf"\bit\b.*{setting} = OFF")
+    with refused:
+        one.executescript(f"CREATE {definition}; {sql}")
+    one.execute(f"CREATE {definition}")
+    for _ in ("before its commit", "after it"):
+        with refused:
+            one.execute(sql)
+        assert one.execute("UPDATE folder SET name = 'b' WHERE id = 2").rowcount == 1
+        one.commit()
+
+
+def test_case_sensitive_like_in_a_check(one: Connection) -> None:
+    one.executescript(f"{FOLDERS}; PRAGMA case_sensitive_like = ON")
+    with pytest.raises(NotSupportedError, match="LIKE in code"):
+        one.execute("INSERT INTO code VALUES ('x')")
+    assert one.execute("SELECT * FROM code").fetchall() == []
+
+
 def test_settings_in_a_script(one: Connection) -> None:
     settings = [*TUNING, "journal_mode=WAL", "busy_timeout = 1", "foreign_keys = 0", "user_version"]
     script = "; ".join([f"PRAGMA {setting}" for setting in settings])
