@@ -6,9 +6,11 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import NamedTuple
 
+from pyrqlite._plan.syntax import resolution
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import ForeignKey, Schema, Trigger, reachable
+from pyrqlite._sql.schema import ROWID_NAMES, ForeignKey, Schema, Trigger, reachable
+from pyrqlite._sql.statement import Statement
 
 
 class Change(NamedTuple):
@@ -16,22 +18,44 @@ class Change(NamedTuple):
 
     table: str
     event: str  # INSERT, UPDATE, DELETE
-    columns: frozenset[str] = frozenset()  # that an UPDATE sets
-    replaces: bool = False  # by OR REPLACE, which also holds in its triggers
+    resolution: str = ""  # it overrides those of constraints, and of the writes in its triggers
+    columns: frozenset[str] | None = None  # that an UPDATE sets; None for any
+    fires_triggers: bool = True  # the deletions of REPLACE do not
+
+    def may_set(self, columns: Iterable[str]) -> bool:
+        """Return whether it may give a value to one of these columns."""
+        return self.event != "DELETE" and (
+            self.columns is None or not self.columns.isdisjoint(columns)
+        )
 
 
-def changes_of(write: tree.Write, replaces: bool = False) -> Iterator[Change]:
-    """Yield what a write does itself. It `replaces` if the write that has fired its trigger does."""
-    table, replaces = write.target.name.folded, replaces or write.resolution == "REPLACE"
-    if isinstance(write, tree.Insert):
-        yield Change(table, "INSERT", replaces=replaces)
-    if isinstance(write, tree.Delete):
-        yield Change(table, "DELETE")
+def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[Change]:
+    """Yield what a write does itself. In a trigger, `outer_resolution` is that of the change which has fired it."""
+    table, chosen = write.target.name.folded, outer_resolution or write.resolution
     columns = frozenset(
         name.folded for each in write.walk(tree.Assignment) for name in each.columns
     )
-    if columns:
-        yield Change(table, "UPDATE", columns, replaces)
+    match write:
+        case tree.Insert():
+            yield Change(table, "INSERT", chosen)
+            if write.has_update:
+                yield Change(table, "UPDATE", "ABORT", columns)
+        case tree.Update():
+            yield Change(table, "UPDATE", chosen, columns)
+        case _:
+            yield Change(table, "DELETE")
+
+
+def own_changes(statement: Statement, schema: Schema) -> list[Change]:
+    """Return what a statement does itself. If the grammar does not know it, that is anything to what it names."""
+    if isinstance(statement.tree, tree.Write):
+        return [*changes_of(statement.tree)]
+    named = {name.folded for name in statement.tree.walk(tree.Name)}
+    return [
+        Change(table, event, resolution(statement))
+        for table in named & {*schema.tables, *schema.views}
+        for event in ("INSERT", "UPDATE", "DELETE")
+    ]
 
 
 def consequences(schema: Schema, changes: Iterable[Change]) -> list[Change]:
@@ -42,9 +66,9 @@ def consequences(schema: Schema, changes: Iterable[Change]) -> list[Change]:
 def _caused_by(schema: Schema, change: Change) -> Iterator[Change]:
     for trigger in fired_by(schema, change):
         for write in writes_of(trigger):
-            yield from changes_of(write, change.replaces)
+            yield from changes_of(write, change.resolution)
     if may_replace(schema, change):
-        yield Change(change.table, "DELETE")
+        yield Change(change.table, "DELETE", fires_triggers=False)
     references = schema.references.get(change.table, ()) if schema.enforces_foreign_keys else ()
     for child in {name for name, _ in references}:
         for key in schema.tables[child].foreign_keys:
@@ -52,15 +76,15 @@ def _caused_by(schema: Schema, change: Change) -> Iterator[Change]:
             if action == "CASCADE" and change.event == "DELETE":
                 yield Change(child, "DELETE")
             elif action in ("CASCADE", "SET NULL", "SET DEFAULT"):
-                yield Change(child, "UPDATE", frozenset(key.columns))
+                yield Change(child, "UPDATE", "ABORT", frozenset(key.columns))
 
 
 def fired_by(schema: Schema, change: Change) -> Iterator[Trigger]:
     """Yield the triggers that a change may fire."""
-    for trigger in schema.triggers_on(change.table):
+    for trigger in schema.triggers_on(change.table) if change.fires_triggers else ():
         known = trigger.definition if isinstance(trigger.definition, tree.CreateTrigger) else None
         watched = {name.folded for name in known.columns} if known else set()
-        if trigger.fires_on(change.event) and (not watched or watched & change.columns):
+        if trigger.fires_on(change.event) and (not watched or change.may_set(watched)):
             yield trigger
 
 
@@ -75,7 +99,7 @@ def may_replace(schema: Schema, change: Change) -> bool:
     table = schema.tables.get(change.table)
     if table is None or change.event == "DELETE":
         return False
-    return change.replaces or (
+    return change.resolution == "REPLACE" or (
         table.resolves_conflicts
         and any(
             isinstance(each, tree.PrimaryKey | tree.Unique) and each.resolution == "REPLACE"
@@ -89,7 +113,8 @@ def action_of(schema: Schema, key: ForeignKey, change: Change) -> str:
     parent = schema.tables.get(key.parent)
     if parent is None or key.parent != change.table:
         return ""
-    if change.event == "DELETE":
-        return key.on_delete
+    if change.event != "UPDATE":
+        return key.on_delete if change.event == "DELETE" else ""
     referred = key.parent_columns or [fold(each.name) for each in parent.primary_key]
-    return "" if change.columns.isdisjoint(referred) else key.on_update
+    is_generated = any(each.generated and fold(each.name) in referred for each in parent.columns)
+    return key.on_update if is_generated or change.may_set([*referred, *ROWID_NAMES]) else ""

@@ -12,17 +12,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from functools import partial
 from typing import NamedTuple
 
-from pyrqlite._plan.syntax import resolution
+from pyrqlite._plan.cascades import Change, changes_of, consequences, fired_by, own_changes
 from pyrqlite._protocol.errors import is_built_in_message
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Schema, Table, Trigger, reachable, written_table
+from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import Statement
-
-_EVENTS = ("INSERT", "UPDATE", "DELETE")
 
 
 class Violation(NamedTuple):
@@ -32,18 +29,10 @@ class Violation(NamedTuple):
     resolutions: frozenset[str]  # more than one if several causes have the same text
 
 
-class _Change(NamedTuple):
-    """A write of the statement itself, of a trigger, or of the action of a foreign key."""
-
-    table: str  # folded
-    event: str
-    resolution: str  # it overrides those of constraints; empty if there is none
-
-
 def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
     """Return what it means that a write has failed with this text. FAIL is ABORT if it has nothing to keep."""
-    changes = reachable(_own_changes(statement, schema), partial(_caused_by, schema))
-    triggers = [trigger for change in changes for trigger in _fired_by(schema, change)]
+    changes = consequences(schema, own_changes(statement, schema))
+    triggers = [trigger for change in changes for trigger in fired_by(schema, change)]
     raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
     found = raised or {
         change.resolution or declared or "ABORT"
@@ -89,57 +78,19 @@ def _pattern(message: tree.Expression, computed: str) -> str:
     return computed
 
 
-def _fired_by(schema: Schema, change: _Change) -> list[Trigger]:
-    return [each for each in schema.triggers_on(change.table) if each.fires_on(change.event)]
-
-
-# The writes that a statement leads to
-
-
-def _own_changes(statement: Statement, schema: Schema) -> Iterable[_Change]:
-    if isinstance(statement.tree, tree.Write):
-        return _changes_of(statement.tree, "")
-    named = {name.folded for name in statement.tree.walk(tree.Name)}
-    tables = named & {*schema.tables, *schema.views}
-    return [_Change(table, event, resolution(statement)) for table in tables for event in _EVENTS]
-
-
-def _changes_of(write: tree.Write, outer_resolution: str) -> Iterator[_Change]:
-    table = write.target.name.folded
-    match write:
-        case tree.Insert():
-            yield _Change(table, "INSERT", outer_resolution or write.resolution)
-            if write.upserts:
-                yield _Change(table, "UPDATE", "ABORT")
-        case tree.Update():
-            yield _Change(table, "UPDATE", outer_resolution or write.resolution)
-        case _:
-            yield _Change(table, "DELETE", "")
-
-
-def _caused_by(schema: Schema, change: _Change) -> Iterator[_Change]:
-    for trigger in _fired_by(schema, change):
-        for write in trigger.definition.walk(tree.Node):
-            if isinstance(write, tree.Write):
-                yield from _changes_of(write, change.resolution)
-    table = schema.tables.get(change.table)
-    may_replace = change.resolution == "REPLACE" or (table is not None and table.resolves_conflicts)
-    if schema.enforces_foreign_keys and (change.event != "INSERT" or may_replace):
-        for child, _ in schema.references.get(change.table, ()):
-            yield _Change(child, "UPDATE", "ABORT")
-            yield _Change(child, "DELETE", "")
+# FAIL
 
 
 def _fails_before_any_change(
-    text: str, statement: Statement, schema: Schema, changes: Iterable[_Change]
+    text: str, statement: Statement, schema: Schema, changes: Iterable[Change]
 ) -> bool:
     """Return whether the statement writes one row, and the error comes before that and any other write."""
     node, table = statement.tree, written_table(statement, schema)
     if table is None or not isinstance(node, tree.Write):
         return False
-    own = set(_changes_of(node, ""))
+    own = set(changes_of(node))
     for change in changes:
-        for trigger in _fired_by(schema, change):
+        for trigger in fired_by(schema, change):
             is_first = change in own and not trigger.fires_after
             if trigger.writes if is_first else raised_resolutions(text, [trigger.definition]):
                 return False

@@ -11,6 +11,7 @@ from pyrqlite._plan.cascades import (
     consequences,
     fired_by,
     may_replace,
+    own_changes,
     writes_of,
 )
 from pyrqlite._sql import tree
@@ -77,11 +78,7 @@ def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, 
 
 
 def _all_changes(statement: Statement, schema: Schema) -> list[Change]:
-    node = statement.tree
-    if isinstance(node, tree.Write):
-        return consequences(schema, changes_of(node))
-    if statement.kind is not StatementKind.WRITE:
-        return []
-    # The grammar does not know it, so it may replace rows of any table that it names.
-    named = (Change(name.folded, "INSERT", replaces=True) for name in node.walk(tree.Name))
-    return consequences(schema, named)
+    changes = own_changes(statement, schema) if statement.kind is StatementKind.WRITE else []
+    if isinstance(statement.tree, tree.Unknown):  # it may be a REPLACE
+        changes = [each._replace(resolution="REPLACE") for each in changes]
+    return consequences(schema, changes)

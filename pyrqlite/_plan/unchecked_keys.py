@@ -24,8 +24,8 @@ def unchecked_tables(statement: Statement, schema: Schema | None) -> frozenset[s
         return frozenset()
     if not schema.keep(_sets_null, schema):
         return frozenset()
-    bodies = [([write], False)] + [
-        (writes_of(trigger), change.replaces)
+    bodies = [([write], "")] + [
+        (writes_of(trigger), change.resolution)
         for change in consequences(schema, changes_of(write))
         for trigger in fired_by(schema, change)
     ]
@@ -50,14 +50,14 @@ def _sets_null(schema: Schema) -> bool:
     return any("SET NULL" in (key.on_delete, key.on_update) for key in keys)
 
 
-def _unchecked_in(schema: Schema, body: Iterable[tree.Write], replaces: bool) -> Iterator[str]:
+def _unchecked_in(schema: Schema, body: Iterable[tree.Write], resolution: str) -> Iterator[str]:
     so_far: list[Change] = []
     for write in body:
-        own = list(changes_of(write, replaces))
+        own = list(changes_of(write, resolution))
         so_far += consequences(schema, own)
         for change in own:
             table = schema.tables.get(change.table)
             for key in table.foreign_keys if table else ():
-                stores = change.event == "INSERT" or not change.columns.isdisjoint(key.columns)
-                if stores and any(action_of(schema, key, each) == "SET NULL" for each in so_far):
+                actions = (action_of(schema, key, each) for each in so_far)
+                if change.may_set(key.columns) and "SET NULL" in actions:
                     yield change.table

@@ -9,9 +9,6 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
-from tests.transactions.test_foreign_keys_off import url
-
-__all__ = ["url"]
 
 SCHEMA = """
 CREATE TABLE Staff (id TEXT PRIMARY KEY, boss TEXT REFERENCES staff ON DELETE SET NULL);
@@ -58,8 +55,8 @@ WAYS: list[Callable[[Connection, str, str], object]] = [
 ]
 
 
-def test_no_way_in_stores_an_orphan(url: str) -> None:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+def test_no_way_in_stores_an_orphan(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         for sql in WRITES:
             for way in WAYS:
@@ -78,8 +75,8 @@ def test_no_way_in_stores_an_orphan(url: str) -> None:
         connection.executescript("INSERT INTO tag VALUES (3, 1); DROP TABLE tag")
 
 
-def test_other_writes_do_not_look_at_old_orphans(url: str) -> None:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+def test_other_writes_do_not_look_at_old_orphans(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         connection.execute("PRAGMA foreign_keys = OFF")
         connection.execute("INSERT INTO desk VALUES (1, '9')")
