@@ -15,12 +15,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from pyrqlite._plan.row_keys import UnkeyedInsert, with_key
+from pyrqlite._plan.footprint import Footprint, footprint
+from pyrqlite._plan.row_keys import SEQUENCES, UnkeyedInsert, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import int_too_large
-from pyrqlite._sql.schema import Schema, reachable, written_table
+from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import DataError
@@ -29,8 +30,9 @@ from pyrqlite.types import Value
 # For wider rows one statement for each row is faster: ->> searches the row from its start for each column.
 _MOST_COLUMNS = 40
 _CHUNK_ROWS = 1000  # measured: the server takes a tenth less time than for 4000 and more
+# Not json(): on the way from a SELECT to a trigger, its result becomes a plain text.
 _FUNCTIONS = frozenset(
-    {"abs", "char", "coalesce", "hex", "ifnull", "iif", "instr", "json", "length", "lower", "ltrim",
+    {"abs", "char", "coalesce", "hex", "ifnull", "iif", "instr", "length", "lower", "ltrim",
      "nullif", "replace", "round", "rtrim", "sign", "substr", "trim", "typeof", "unhex", "upper"}
 )  # fmt: skip
 _OPERATORS = frozenset({"+", "-", "*", "/", "%", "||"})
@@ -44,50 +46,66 @@ def is_packable(statement: Statement) -> bool:
         ):
             return (
                 0 < statement.placeholders.count <= _MOST_COLUMNS
-                and not any(upsert.has(tree.Parameter) for upsert in upserts)
+                and all(map(_runs_for_each_row, upserts))
                 and all(map(_is_self_contained, row.walk(tree.Node)))
             )
     return False
 
 
-def may_hide_orphan(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether a later row may hide that an earlier one has violated a foreign key.
+def needs_single_rows(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether it matters for this schema that each row is a statement of its own.
 
-    SQLite looks for orphans at the end of a statement. If the rows were packed, a later one could first add the
-    parent, change the child, or raise an error that undoes more.
+    Only at the end of a statement does SQLite look for orphans, and bring sqlite_sequence up to date.
     """
-    table = written_table(statement, schema)
-    if table is None or schema is None or not schema.enforces_foreign_keys:
+    if schema is None:
         return False
-    written = reachable(
-        [fold(table.name)],
-        lambda name: (each for trigger in schema.triggers_on(name) for each in trigger.writes),
+    found = footprint(statement, schema)
+    if found is None:
+        return schema.enforces_foreign_keys and bool(schema.references)
+    return SEQUENCES in found.read or (
+        schema.enforces_foreign_keys and _may_hide_orphan(statement, schema, found)
     )
+
+
+def _may_hide_orphan(statement: Statement, schema: Schema, found: Footprint) -> bool:
+    """Return whether a later row may add the parent of an orphan, change the orphan, or raise an error first."""
+    written = found.written
     triggers = [each.definition for name in written for each in schema.triggers_on(name)]
-    nodes = [node for each in (statement.tree, *triggers) for node in each.walk(tree.Node)]
-    tables = [schema.tables[name] for name in written if name in schema.tables]
     resolutions = {
-        each.resolution
-        for each in nodes
-        if isinstance(each, tree.Insert | tree.Update | tree.Raise)
+        node.resolution
+        for each in (statement.tree, *triggers)
+        for node in each.walk(tree.Node)
+        if isinstance(node, tree.Insert | tree.Update | tree.Raise)
     }
-    may_replace = "REPLACE" in resolutions or any(each.resolves_conflicts for each in tables)
     may_end = not resolutions.isdisjoint(("ROLLBACK", "FAIL"))
-    changed = {
-        each.target.name.folded
-        for each in nodes
-        if isinstance(each, tree.Write) and (not isinstance(each, tree.Insert) or each.has_update)
-    }
-    for child in schema.tables.values() if may_replace else tables:
-        name = fold(child.name)
+
+    def may_remove(table: Table, columns: Sequence[str]) -> bool:
+        """Return whether a row may lose its values in these columns; without any, in its primary key."""
+        names = {*columns} or {fold(each.name) for each in table.primary_key}
+        if any(each.generated and fold(each.name) in names for each in table.columns):
+            names.update(found.updated)
+        return fold(table.name) in written and (
+            "REPLACE" in resolutions
+            or table.resolves_conflicts
+            or fold(table.name) in found.deleted
+            or not names.union(["rowid"]).isdisjoint(found.updated)
+        )
+
+    for name, child in schema.tables.items():
         for key in (each for each in child.foreign_keys if not each.is_deferred):
+            parent = schema.tables.get(key.parent)
+            if parent is not None and may_remove(parent, key.parent_columns):
+                return True
             if name in written and (
-                key.parent in written or name in changed or may_replace or may_end
+                key.parent in written or may_end or may_remove(child, key.columns)
             ):
                 return True
-            if may_replace and key.parent in written and not key.has_action:
-                return True
     return False
+
+
+def _runs_for_each_row(upsert: tree.Upsert) -> bool:
+    """Return whether a packed upsert runs anew for each row. SQLite runs a subquery once in a statement."""
+    return not any(map(upsert.has, (tree.Parameter, tree.Subquery, tree.Table)))
 
 
 def _is_self_contained(node: tree.Node) -> bool:

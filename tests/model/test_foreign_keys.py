@@ -117,3 +117,49 @@ def test_a_later_row_of_executemany_hides_no_orphan(
     other = "UPDATE child SET n = 1 WHERE id IN (SELECT id FROM child LIMIT 1)"
     steps = (write, Step(0, "begin"), Step(0, "execute", other), write, Step(0, "commit"))
     assert checker.difference(Program(tuple(setup), steps, ("autocommit",))) is None
+
+
+@pytest.mark.parametrize(
+    ("setup", "sql", "rows"),
+    [
+        (
+            "CREATE TABLE child (id, parent REFERENCES parent); CREATE VIEW inbox AS SELECT * FROM child; "
+            "CREATE TRIGGER sorted INSTEAD OF INSERT ON inbox BEGIN INSERT INTO parent VALUES (new.id, NULL); "
+            "INSERT INTO child VALUES (new.id, new.parent); END",
+            "INSERT INTO inbox VALUES (?, ?)",
+            [(5, 6), (6, 1)],
+        ),
+        (
+            "CREATE TABLE child (name REFERENCES parent (name)); INSERT INTO child VALUES ('a')",
+            "INSERT INTO parent VALUES (?, ?) ON CONFLICT (id) DO UPDATE SET name = excluded.name",
+            [(1, "c"), (2, "a")],
+        ),
+        (
+            "CREATE TABLE child (parent REFERENCES parent ON UPDATE CASCADE); INSERT INTO child VALUES (1)",
+            "REPLACE INTO parent VALUES (?, ?)",
+            [(3, "a"), (1, "c")],
+        ),
+        (
+            "CREATE TABLE child (id INTEGER PRIMARY KEY, parent REFERENCES parent ON DELETE CASCADE); "
+            "CREATE TABLE note (child REFERENCES child, parent REFERENCES parent ON DELETE CASCADE); "
+            "INSERT INTO child VALUES (1, 1); INSERT INTO note VALUES (1, 2)",
+            "REPLACE INTO parent VALUES (?, ?)",
+            [(1, "x"), (2, "y")],
+        ),
+        (
+            "CREATE TABLE child (parent REFERENCES parent); CREATE TABLE event (old, new); "
+            "CREATE TRIGGER applied AFTER INSERT ON event BEGIN DELETE FROM parent WHERE id = new.old; "
+            "INSERT INTO parent VALUES (new.new, NULL); END; INSERT INTO child VALUES (1)",
+            "INSERT INTO event VALUES (?, ?)",
+            [(1, 3), (3, 1)],
+        ),
+    ],
+    ids=["view", "upsert of a parent", "other action", "grandchild", "deleting trigger"],
+)
+def test_executemany_hides_no_orphan_of_another_table(
+    checker: Checker, setup: str, sql: str, rows: list[tuple[object, ...]]
+) -> None:
+    parent = "CREATE TABLE parent (id INTEGER PRIMARY KEY, name UNIQUE)"
+    tables = (parent, "INSERT INTO parent VALUES (1, 'a'), (2, 'b')", setup)
+    steps = (Step(0, "executemany", sql, rows),)
+    assert checker.difference(Program(tables, steps, ("autocommit",))) is None
