@@ -58,6 +58,8 @@ def run(
                 step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
+    finally:
+        flow.close()  # a signal handler may have raised between two steps
 
 
 def _watched(

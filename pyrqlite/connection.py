@@ -262,7 +262,7 @@ class Connection(BaseConnection[R]):
             except Error:
                 self.rollback()
                 raise
-            except KeyboardInterrupt:
+            except BaseException:
                 with self._lock:
                     rollback(self.session)  # without waiting for the server
                 raise

@@ -46,6 +46,8 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
                 step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
+    finally:
+        flow.close()  # a signal handler may have raised between two steps
 
 
 async def _sleep(step: Sleep) -> None:

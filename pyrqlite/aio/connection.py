@@ -303,7 +303,7 @@ class AsyncConnection(BaseConnection[R]):
             except Error:
                 await self.rollback()
                 raise
-            except (asyncio.CancelledError, KeyboardInterrupt):
+            except BaseException:
                 if not self.closed:  # another task may have closed it meanwhile
                     self.forget_transaction()
                 raise

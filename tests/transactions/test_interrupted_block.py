@@ -1,22 +1,91 @@
-"""Nobody can repeat the end of a block, so an interrupt there must not leave a failed transaction open."""
+"""A signal handler may raise any exception between two lines of the driver. No write may get lost in silence."""
 
 from __future__ import annotations
 
-from contextlib import closing
+import sys
+from contextlib import closing, suppress
+from linecache import getline
+from traceback import format_exception
+from types import FrameType
+from typing import Any
 from unittest import mock
 
 import pytest
 
 import pyrqlite
 from pyrqlite._engine.transaction.commit import Commit
+from pyrqlite._engine.transaction.history import History
 from tests.servers import RunningServer
 
 
-def test_connection_is_usable_afterwards(server: RunningServer) -> None:
+class TimeLimitError(Exception):
+    """What a task queue raises from its signal handler."""
+
+
+INTERRUPTS = pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit, TimeLimitError])
+
+
+@INTERRUPTS
+def test_connection_is_usable_afterwards(server: RunningServer, error: type[BaseException]) -> None:
+    """Nobody can repeat the end of a block, so it must not leave a failed transaction open."""
     with closing(pyrqlite.connect(server.url)) as connection:
-        interrupt = mock.patch.object(Commit, "run", side_effect=KeyboardInterrupt)
-        with pytest.raises(KeyboardInterrupt), interrupt, connection:
+        interrupt = mock.patch.object(Commit, "run", side_effect=error)
+        with pytest.raises(error), interrupt, connection:
             connection.execute("CREATE TABLE t (n)")
         assert not connection.in_transaction
         with connection:
             connection.execute("CREATE TABLE t (n)")
+
+
+@INTERRUPTS
+def test_no_write_is_seen_but_not_committed(error: type[BaseException]) -> None:
+    with closing(pyrqlite.connect(":memory:")) as connection:
+        connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
+        with mock.patch.object(History, "add_write", side_effect=error), pytest.raises(error):
+            connection.execute("INSERT INTO t VALUES ('a')")
+        with pytest.raises(pyrqlite.OperationalError, match="interrupted"):
+            connection.execute("SELECT * FROM t")
+
+
+def commit_until_new_line(connection: pyrqlite.Connection, seen: set[tuple[str, int]]) -> Any:
+    """Interrupt a commit at the first line that was not `seen`, and return the error; None if there is none."""
+
+    def trace(frame: FrameType, event: str, _: object) -> Any:
+        line = frame.f_code.co_filename, frame.f_lineno
+        if not line[0].endswith(("_runner.py", "transaction.py", "commit.py")):
+            return None
+        # No handler runs at `try:`, which does nothing.
+        if event == "line" and line not in seen and getline(*line).strip() != "try:":
+            seen.add(line)
+            raise TimeLimitError
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        connection.commit()
+    except TimeLimitError as error:
+        return error
+    finally:
+        sys.settrace(before)
+    return None
+
+
+def test_a_second_commit_fails_or_stores(server: RunningServer) -> None:
+    seen: set[tuple[str, int]] = set()
+    with closing(pyrqlite.connect(server.url, exactly_once=True)) as connection:
+        connection.executescript("CREATE TABLE t (n)")
+        while True:
+            n = len(seen)
+            connection.execute("INSERT INTO t VALUES (?)", (n,))
+            # The error keeps the frames of the first commit alive, as it does in an `except` block.
+            if (error := commit_until_new_line(connection, seen)) is None:
+                break
+            is_committed = False
+            with suppress(pyrqlite.OperationalError):
+                connection.commit()
+                is_committed = True
+            connection.rollback()
+            [(count,)] = connection.execute("SELECT count(*) FROM t WHERE n = ?", (n,))
+            assert count == 1 or (count, is_committed) == (0, False), format_exception(error)[-4:]
+    assert len(seen) > 50

@@ -11,9 +11,8 @@ from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
-from pyrqlite._transport.io import Flow, Interrupted
+from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
-    Error,
     InvalidStatementError,
     OperationalError,
     ProgrammingError,
@@ -86,7 +85,7 @@ def close_block(session: Session, name: str | None) -> Flow[None]:
     if name is None:
         try:
             yield from commit_open(session)
-        except (Error, Interrupted, KeyboardInterrupt):
+        except BaseException:
             rollback(session)  # nobody can repeat the end of a block
             raise
     else:

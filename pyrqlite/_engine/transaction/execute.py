@@ -23,14 +23,18 @@ from pyrqlite._plan.syntax import ignores_schema
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.io import Flow, Interrupted
 from pyrqlite.errors import (
     DatabaseError,
+    Error,
     NotSupportedError,
     OperationalError,
     ProgrammingError,
     SerializationError,
 )
+
+# They come while the driver waits, or before it has changed anything: for a value that it cannot bind, say.
+_HARMLESS = (Error, Warning, Interrupted, GeneratorExit, OverflowError, UnicodeError)
 
 
 def execute_in(
@@ -44,12 +48,6 @@ def execute_in(
     transaction.check_usable()
     try:
         outcome = yield from _execute(session, transaction, statement, rows, options)
-    except KeyboardInterrupt:
-        # It came between two lines of the driver, and not while that waited. The workspace may have a write
-        # that the history lacks: the program would see it, and the commit would not apply it.
-        if statement.kind is not StatementKind.READ:
-            transaction.fail(OperationalError("a write was interrupted: roll back"))
-        raise
     except DatabaseError as error:
         # An error of SQLite tells something about the data too.
         if (
@@ -58,6 +56,14 @@ def execute_in(
             and transaction.shows_one_state()
         ):
             yield from _check_one_state(transaction)
+        raise
+    except _HARMLESS:
+        raise
+    except BaseException:
+        # A signal handler has raised it between two lines of the driver. The workspace may have a write that the
+        # history lacks: the program would see it, and the commit would not apply it.
+        if statement.kind is not StatementKind.READ:
+            transaction.fail(OperationalError("a write was interrupted: roll back"))
         raise
     if transaction.shows_one_state():
         yield from _check_one_state(transaction)

@@ -35,8 +35,14 @@ from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._transport.io import Flow, Interrupted
-from pyrqlite.errors import Error, NotSupportedError, OperationalError, SerializationError
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import (
+    Error,
+    NotSupportedError,
+    OperationalError,
+    RowcountWarning,
+    SerializationError,
+)
 from pyrqlite.events import note_commit
 
 T = TypeVar("T")
@@ -166,13 +172,15 @@ class Transaction:
         session = self._session
         if session.is_pipelined:
             raise NotSupportedError("commit after the pipeline block, not inside of it")
-        session.transaction = None
         try:
+            session.transaction = None
             yield from self._commit()
         except Error as error:
             self._stay_failed(error)
             raise
-        except (Interrupted, KeyboardInterrupt):
+        except RowcountWarning:  # a filter has made it an error, but all is applied
+            raise
+        except BaseException:  # a signal handler may raise any class
             self._stay_failed(OperationalError("the commit was interrupted: roll back"))
             raise
 
