@@ -111,6 +111,7 @@ def _execute(
     yield from turn_keys_off(session, transaction, statement)
     earlier_writes = len(transaction.history.writes)
     write = WritePlan.of(statement, schema)
+    refuse_sequence_read(transaction, write)
     try:
         flow = write_in(session, transaction, write, rows, options)
         outcome = yield from resolve_violation(session, transaction, statement, flow)

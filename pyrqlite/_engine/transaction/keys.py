@@ -44,6 +44,8 @@ def choose_keys(
     if session.is_pipelined:  # nobody is told the keys
         return with_next_key(plan, rows)
     if not (takes_keys_of_sqlite(session) or follows_ddl):
+        if table.autoincrement and _reads_sequences(plan):  # it would see its own reservation
+            return KeyedRows(plan, rows)
         first = yield from _reserved_key(session, transaction, insert.table, count)
     elif insert.may_skip_rows and not spends_every_key(table):
         first = None  # SQLite gives the key of a skipped row to the next one
@@ -62,10 +64,15 @@ def takes_keys_of_sqlite(session: Session) -> bool:
     return session.mode.like_sqlite3
 
 
+def _reads_sequences(plan: Plan) -> bool:
+    """Return whether a statement may show or store a number of sqlite_sequence, and does not just set it."""
+    return SEQUENCES in plan.access.wide.tables and SEQUENCES not in plan.access.wide.written
+
+
 def refuse_sequence_read(transaction: Transaction, read: Plan) -> None:
-    """Raise NotSupportedError if a query would show the last reserved key in place of that of the new row."""
+    """Raise NotSupportedError if a statement would read the last reserved key in place of that of the new row."""
     taken, schema = transaction.history.keys.taken, read.schema
-    if not taken or schema is None or SEQUENCES not in read.access.wide.tables:
+    if not taken or schema is None or not _reads_sequences(read):
         return
     if any(table and table.autoincrement for table in map(schema.table, taken)):
         raise NotSupportedError(
