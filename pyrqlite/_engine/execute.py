@@ -121,7 +121,7 @@ def _dispatch(
         prepared = prepare(session, plan(statement, None), rows, options)
         return (yield from _execute_other(session, prepared, options))
     writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
-    was_open = session.transaction is not None
+    was_open = session.transaction is not None and session.transaction.is_open
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
     begins = writes and not (session.mode.like_sqlite3 and begins_with_common_tables(statement))
     transaction = Transaction.for_statement(session, writes=begins)

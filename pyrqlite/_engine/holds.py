@@ -45,8 +45,8 @@ def renew_lease(session: Session) -> Flow[None]:
         yield from with_deadline(send_repeatable(session, [renewal]), RENEWAL_SECONDS)
 
 
-def wait_for_hold(session: Session, waited: Callable[[], float]) -> Flow[bool]:
-    """Pause a write until it is worth sending again, and return whether that took long.
+def wait_for_hold(session: Session, waited: Callable[[], float]) -> Flow[None]:
+    """Pause a write until it is worth sending again.
 
     `waited` tells the seconds since its first attempt. A hold whose time is up is ended. Raises OperationalError,
     "database is locked", after `lock_timeout`.
@@ -54,11 +54,10 @@ def wait_for_hold(session: Session, waited: Callable[[], float]) -> Flow[bool]:
     seconds = waited()
     yield from _pause(session, seconds)
     if seconds <= _COMMIT_SECONDS:
-        return False
+        return
     # The write may be large, and every node would run it and roll it back.
     while (yield from _is_held(session)):
         yield from _pause(session, waited())
-    return True
 
 
 def _pause(session: Session, waited: float) -> Flow[None]:

@@ -82,7 +82,7 @@ def send_write(
     results have no rows: only the counts of a single statement (the rowid only if it made one row), and -1 for
     several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
 
-    `after_wait` runs between a long wait for a hold and the next attempt.
+    `after_wait` runs between a wait for a hold and the next attempt.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
@@ -114,8 +114,8 @@ def send_write(
             yield from _create_write_tables(session)
             has_created = True
         except _HeldError:
-            was_long = yield from wait_for_hold(session, lambda: time.monotonic() - began)
-            if was_long and after_wait is not None:
+            yield from wait_for_hold(session, lambda: time.monotonic() - began)
+            if after_wait is not None:
                 yield from after_wait()
         except _NodeFailedError as failed:
             yield from _move_clock(session)

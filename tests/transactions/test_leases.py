@@ -223,3 +223,47 @@ def test_a_forked_process_leaves_the_hold_to_its_parent(
     monkeypatch.setattr("pyrqlite._engine.transaction.locks.os", SimpleNamespace(getpid=lambda: -1))
     one.rollback()
     assert query(other, HOLD)
+
+
+def test_a_commit_looks_again_after_a_short_wait(
+    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0)
+    monkeypatch.setattr("pyrqlite._engine.send_write.time", SimpleNamespace(monotonic=lambda: 0))
+    writer = connect(max_redirects=8)
+    writer.execute("INSERT INTO u(id, name, n) VALUES (77, 'account', 100)")
+    writer.commit()
+    fill(one)
+    [(balance,)] = writer.execute("SELECT n FROM u WHERE id = 77").fetchall()
+    writer.execute("UPDATE u SET n = ? WHERE id = 77", [balance + 1])
+
+    def write_without_note(_: float) -> Sleep:
+        one.run(send_repeatable(one.session, ["UPDATE u SET n = 150 WHERE id = 77"]))
+        one.rollback()
+        return Sleep(0)
+
+    monkeypatch.setattr(holds, "Sleep", write_without_note)
+    with pytest.raises(SerializationError):
+        writer.commit()
+    assert query(one, "SELECT n FROM u WHERE id = 77") == [(150,)]
+
+
+def test_after_an_empty_block_a_savepoint_begins_and_ends_a_transaction(
+    one: Connection, connect: Connect
+) -> None:
+    migration = connect(isolation_level="")
+    with migration.migration():
+        pass
+    for sql in ("SAVEPOINT s", "INSERT INTO u(id, name) VALUES (77, 'kept')", "RELEASE s"):
+        migration.execute(sql)
+    assert not migration.in_transaction
+    assert query(one, "SELECT name FROM u WHERE id = 77") == [("kept",)]
+
+
+def test_after_an_empty_block_a_missing_table_begins_no_transaction(connect: Connect) -> None:
+    migration = connect(isolation_level="")
+    with migration.migration():
+        pass
+    with pytest.raises(OperationalError, match="no such table"):
+        migration.execute("INSERT INTO missing VALUES (1)")
+    assert not migration.in_transaction

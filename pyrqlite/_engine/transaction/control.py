@@ -21,6 +21,8 @@ from pyrqlite.errors import (
 
 def control(session: Session, statement: Statement) -> Flow[Outcome]:
     """Run a statement of transaction control."""
+    if session.mode.like_sqlite3:
+        Transaction.for_statement(session, writes=False)  # it ends one that was postponed
     is_active = session.transaction is not None or session.mode.is_always_open
     match statement.tree:
         case tree.Begin(behavior="DEFERRED"):
