@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Set
 
 from pyrqlite._plan.cascades import Change, action_of, changes_of, consequences, fired_by, writes_of
-from pyrqlite._protocol.without_foreign_keys import check_keys_of
+from pyrqlite._protocol.without_foreign_keys import check_key_now, check_keys_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.schema import Schema
@@ -43,6 +43,18 @@ def key_checks(tables: Set[str], statements: Iterable[Statement] = ()) -> list[s
                 if old.name.folded in names:
                     names.add(new.folded)
     return [check_keys_of(map(quote_text, sorted(names)))]
+
+
+def statement_checks(tables: Set[str], schema: Schema | None) -> list[str]:
+    """Return what follows a write in a dry run, so that it fails at once and not at its commit."""
+    return [
+        check_key_now(quote_text(name), number)
+        for name in sorted(tables)
+        if schema is not None
+        # SQLite numbers the keys of a table from the last.
+        for number, key in enumerate(reversed(schema.tables[name].foreign_keys))
+        if "SET NULL" in (key.on_delete, key.on_update) and not key.is_deferred
+    ]
 
 
 def _sets_null(schema: Schema) -> bool:

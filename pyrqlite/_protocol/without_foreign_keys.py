@@ -64,6 +64,11 @@ def check_keys_of(tables: Iterable[str]) -> str:
     return f"{_FAIL_FOR_ROW} FROM ({existing}) AS child, pragma_foreign_key_check(child.name)"
 
 
+def check_key_now(table: str, number: int) -> str:
+    """Return the same for the key with this id in `foreign_key_list`, unless the transaction defers all keys."""
+    return f"{check_keys(table)}, pragma_defer_foreign_keys WHERE fkid = {number} AND NOT defer_foreign_keys"
+
+
 def raise_violation(text: str) -> None:
     """Raise IntegrityError if this is the error of `check_keys`."""
     if found := _VIOLATION.search(text):

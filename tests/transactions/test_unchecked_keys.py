@@ -92,3 +92,33 @@ def test_other_writes_do_not_look_at_old_orphans(enforcing: str) -> None:
             "DELETE FROM staff WHERE id = '4'",
         ]:
             assert connection.execute(sql).rowcount == 1
+
+
+@pytest.mark.usefixtures("without_workspace")
+def test_the_statement_fails_and_its_transaction_goes_on(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing)) as connection:
+        connection.executescript(SCHEMA)
+        for sql in WRITES:
+            with pytest.raises(IntegrityError, match="FOREIGN KEY constraint failed"):
+                connection.execute(sql, ("9",))
+            connection.execute(sql, ("1",))
+            connection.commit()
+        assert connection.execute("PRAGMA foreign_key_check").fetchall() == []
+
+
+@pytest.mark.usefixtures("without_workspace")
+def test_a_deferred_key_may_wait_for_its_parent(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing)) as connection:
+        connection.execute(
+            "CREATE TABLE post (id TEXT PRIMARY KEY, reply REFERENCES post ON DELETE SET NULL, "
+            "quote REFERENCES post ON DELETE SET NULL DEFERRABLE INITIALLY DEFERRED)"
+        )
+        connection.commit()
+        connection.execute("REPLACE INTO post VALUES ('a', NULL, 'b')")
+        with pytest.raises(IntegrityError):
+            connection.execute("REPLACE INTO post VALUES ('b', 'c', NULL)")
+        connection.execute("PRAGMA defer_foreign_keys = ON")
+        connection.execute("REPLACE INTO post VALUES ('b', 'c', NULL)")
+        connection.execute("REPLACE INTO post VALUES ('c', NULL, NULL)")
+        connection.commit()
+        assert connection.execute("SELECT count(*) FROM post").fetchall() == [(3,)]

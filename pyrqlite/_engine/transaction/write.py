@@ -18,8 +18,10 @@ from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import define_locally, write_locally
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.returning import makes_key
+from pyrqlite._plan.unchecked_keys import statement_checks
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.without_foreign_keys import raise_violation
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transport.io import Flow
@@ -170,20 +172,23 @@ def _run(
     """
     if not write.is_observed:
         return Outcome()
-    count = len(write.items)
+    items = [*write.items]
+    if not transaction.history.has_keys_off:
+        items += statement_checks(write.unchecked_tables, write.schema)
     asked = SCHEMA_QUERIES if write.changes_schema else ()
-    if needs_count(session, write, keyed.plan):
+    if items == write.items and needs_count(session, write, keyed.plan):
         found = yield from run_and_count(transaction, write)
     else:
-        found = yield from transaction.run_after_writes([*write.items, *asked])
-    own, others = found.results[:count], found.results[count:]
+        found = yield from transaction.run_after_writes([*items, *asked])
+    own, others = found.results[: len(items)], found.results[len(items) :]
+    read_results = partial(_after_checks, read_results, len(write.items))
     read = partial(_rows_of, read_results)
     observation = write.observation(found.time, write.items, read, own, follows_writes=True)
     try:
         outcome = read_results(own)
     except DatabaseError as error:
         check_key_taken(keyed, error)
-        observation.items = write.items[: len(own)]  # a dry run ends with the statement that fails
+        observation.items = items[: len(own)]  # a dry run ends with the statement that fails
         transaction.history.add_error(observation, error)
         raise
     observation.is_volatile = bool(outcome.rows) and transaction.history.returns_volatile(write)
@@ -193,6 +198,16 @@ def _run(
     write.schema_after = schema_from_results(others, previous) if others else None
     write.result = observation
     return outcome
+
+
+def _after_checks(
+    read_results: Callable[[Sequence[Result]], Outcome], count: int, results: Sequence[Result]
+) -> Outcome:
+    """Return the outcome of the first `count` results, unless a check of foreign keys after them has failed."""
+    for result in results[count:]:
+        raise_violation(result.error or "")
+        result.check()
+    return read_results(results[:count])
 
 
 def _rows_of(
