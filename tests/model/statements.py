@@ -116,6 +116,8 @@ GRAMMAR: dict[str, dict[str, float]] = {
         " ON CONFLICT (<unique>) DO UPDATE SET n = n + 1": 1,
         " ON CONFLICT (<unique>) DO UPDATE SET name = excluded.name, n = excluded.n": 1,
         " ON CONFLICT (<unique>) DO UPDATE SET state = excluded.state WHERE n < 3": 0.5,
+        " ON CONFLICT (<unique>) DO UPDATE SET n = (SELECT count(*) FROM <t> WHERE n > 1)": 0.5,
+        " ON CONFLICT (<unique>) DO UPDATE SET <new_parent>": 0.5,
     },
     "ddl": {
         "<addition>": 4,
@@ -162,7 +164,9 @@ class Statements:
         if self.random.random() < 0.6:
             automatic = self.table.has_automatic_key and self.random.random() < 0.5
             rows = [self._row(automatic) for _ in range(3)]
-            verb = self.random.choice(["INSERT", "INSERT OR IGNORE"])
+            verb = self.random.choice(
+                ["INSERT", "INSERT OR IGNORE", *["REPLACE"] * (not automatic)]
+            )
             step = self._insert(verb, rows[:1], self.expand("<upsert>"), "?")
             keys = step.keys and step.keys._replace(tags=tuple(row["tag"] for row in rows))
             return Step(0, "executemany", step.sql, [tuple(row.values()) for row in rows], keys)
@@ -274,6 +278,7 @@ class Statements:
             "by_parent": lambda: " AND ".join(self._equal(self._parent())),
             "set_parent": lambda: ", ".join(self._equal(self._parent())),
             "set_owner": lambda: ", ".join(self._equal(self._owner())),
+            "new_parent": lambda: ", ".join(f"{c} = excluded.{c}" for c in self._parent()),
             "search": lambda: search if self.schema.has_search else "<read>",
             "addition": lambda: choice(list(additions(table))),
             "removal": lambda: "DROP " + choice(re.findall(r"(?:INDEX|TRIGGER) \w+", str(made))),
