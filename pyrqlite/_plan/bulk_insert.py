@@ -57,8 +57,8 @@ def needs_single_rows(statement: Statement, schema: Schema | None) -> bool:
 
     Only at the end of a statement does SQLite look for orphans, and bring sqlite_sequence up to date.
     """
-    if schema is None:
-        return False
+    if schema is None:  # the user may not read it
+        return True
     found = footprint(statement, schema)
     if found is None:
         return schema.enforces_foreign_keys and bool(schema.references)
