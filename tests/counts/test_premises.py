@@ -14,6 +14,7 @@ from tests.transactions.clients import counting, query
 SCHEMA = """
 CREATE TABLE team (id INTEGER PRIMARY KEY AUTOINCREMENT, n INT);
 CREATE TABLE person (name TEXT PRIMARY KEY, team_id INT REFERENCES team);
+CREATE TABLE task (id INTEGER PRIMARY KEY, n INT);
 CREATE TABLE note (about);
 INSERT INTO team VALUES (1, 0);
 """
@@ -50,6 +51,41 @@ def test_the_same_for_a_reserved_key(one: Connection, other: Connection) -> None
     other.execute("INSERT INTO note VALUES (?)", (key,))
     with pytest.raises(SerializationError, match="INSERT INTO team"):
         query(one, "SELECT * FROM note WHERE about = ?", key)
+
+
+@pytest.mark.parametrize("table", ["team", "task"])
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
+@pytest.mark.parametrize("is_dry_run", [False, True])
+def test_the_same_for_any_key_that_the_driver_has_chosen(
+    url: str,
+    other: Connection,
+    request: pytest.FixtureRequest,
+    table: str,
+    level: str,
+    is_dry_run: bool,
+) -> None:
+    if is_dry_run:
+        request.getfixturevalue("without_workspace")
+    with closing(pyrqlite.connect(url, isolation_level=level)) as one:
+        one.execute("BEGIN")
+        key = one.execute(f"INSERT INTO {table} (n) VALUES (1)").lastrowid
+        other.execute(f"INSERT INTO {table} VALUES (?, 2)", (key,))
+        other.execute("INSERT INTO note VALUES (?)", (key,))
+        with pytest.raises(SerializationError, match=f"INSERT INTO {table}"):
+            query(one, "SELECT * FROM note WHERE about = ?", key)
+        one.rollback()
+
+
+def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: Connection) -> None:
+    with closing(pyrqlite.connect(url, isolation_level="DEFERRED")) as one:
+        one.execute("BEGIN")
+        one.execute("DELETE FROM team")
+        one.execute("DELETE FROM sqlite_sequence")
+        assert one.execute("INSERT INTO team (n) VALUES (1)").lastrowid == 1
+        other.execute("UPDATE team SET n = 2 WHERE id = 1")
+        assert query(one, "SELECT * FROM note") == []
+        one.commit()
+    assert query(other, "SELECT * FROM team") == [(1, 1)]
 
 
 def test_a_new_row_keeps_its_parent(one: Connection, other: Connection) -> None:

@@ -14,6 +14,7 @@ from pyrqlite._engine.key_reservation import (
 )
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.session import Session, send_query
+from pyrqlite._engine.transaction.premises import Premise
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.versions import TIME
 from pyrqlite._plan.access import ONLY_SCHEMA
@@ -21,6 +22,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.regions import Region
 from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
+from pyrqlite._plan.workspace.regions import cover_of_keys
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
@@ -52,6 +54,16 @@ def choose_keys(
     else:
         first = yield from _key_of_sqlite(session, transaction, plan.schema, insert.table, count)
     return KeyedRows(plan, rows) if first is None else with_keys(plan, rows, first)
+
+
+def assume_free(session: Session, transaction: Transaction, plan: WritePlan, keys: range) -> None:
+    """Note that an INSERT rests on the keys that the driver has chosen. A writer without the lock may take them."""
+    assert plan.keys is not None
+    table, history = plan.keys.table, transaction.history
+    cover, regions = cover_of_keys(table, keys)
+    is_reserved = cover.table in history.keys.taken
+    premise = Premise(cover, False, plan.statement.text, may_be_deleted=not is_reserved)
+    history.assume(premise, regions, session.database.clock.latest)
 
 
 def _is_intact(transaction: Transaction, table: Table) -> bool:

@@ -24,7 +24,8 @@ class Premise(NamedTuple):
 
     cover: Cover
     has_rows: bool
-    statement: str | None = None  # the INSERT, if the cover is that of its reserved keys
+    statement: str | None = None  # the INSERT, if the driver has chosen the keys of the cover
+    may_be_deleted: bool = False  # they may be those of rows that the transaction has deleted
 
 
 class Premises:
@@ -46,8 +47,8 @@ class Premises:
         regions = [*self._read_set.doubted]
         due = [*{premise for region in regions for premise in self._by_region[region]}]
         items = [
-            item(f"SELECT EXISTS (SELECT 1 FROM {cover.source})", cover.values)
-            for cover, _, _ in due
+            item(f"SELECT EXISTS (SELECT 1 FROM {each.cover.source})", each.cover.values)
+            for each in due
         ]
         clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
         broken = [

@@ -362,8 +362,10 @@ class Transaction:
         """Raise SerializationError if others are known to have made an earlier INSERT impossible."""
         broken = yield from self.history.premises.take_broken(self._session)
         for premise in broken:
-            if premise.statement is not None:
+            if premise.statement is not None and not premise.may_be_deleted:
                 raise conflict(premise.statement, frozenset())
+        if any(premise.may_be_deleted for premise in broken):
+            yield from self.run_after_writes([])  # it raises if the INSERT fails now
         if broken and self.history.workspace is not None:
             yield from self.history.workspace.refresh()  # REPLACE, say, succeeds all the same
 

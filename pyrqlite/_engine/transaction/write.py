@@ -11,7 +11,7 @@ from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session
-from pyrqlite._engine.transaction.keys import choose_keys
+from pyrqlite._engine.transaction.keys import assume_free, choose_keys
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
 from pyrqlite._engine.transaction.transaction import Transaction
@@ -59,6 +59,8 @@ def write_in(
         except IntegrityError:
             yield from transaction.check_consistent()
             raise
+    if keyed.keys:
+        assume_free(session, transaction, plan, keyed.keys)
     transaction.history.note_provisional(plan, rows)
     if 0 <= outcome.rowcount < len(rows):
         yield from transaction.check_consistent()

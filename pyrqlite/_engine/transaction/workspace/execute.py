@@ -12,7 +12,6 @@ from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.premises import Premise
 from pyrqlite._engine.transaction.steps import Observation, Write
 from pyrqlite._engine.transaction.total_changes import needs_count
 from pyrqlite._engine.transaction.transaction import Transaction
@@ -24,7 +23,6 @@ from pyrqlite._plan.plan import Plan, ReadPlan
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._plan.workspace.old_servers import check_for_old_server
 from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, plan_on_new_tables
-from pyrqlite._plan.workspace.regions import cover_of_keys
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._transport.io import Flow
@@ -96,11 +94,6 @@ def write_locally(
         outcome = _outcome_of_write(attempt)
         write.may_read_clock = bool(run.readings)
         write.local_key = attempt.rowid if attempt.shows_next_key else None
-    # SQLite's own next key may be that of a row which the transaction has deleted.
-    if keyed.keys and plan.target and plan.target.name in transaction.history.keys.taken:
-        cover, regions = cover_of_keys(plan.target, keyed.keys)
-        premise = Premise(cover, has_rows=False, statement=write.statement)
-        transaction.history.assume(premise, regions, session.database.clock.latest)
     write.find_access = _find_access(workspace, prepared, write.access)
     write.is_local = write.is_ordinary = True
     transaction.add(write)
