@@ -47,10 +47,10 @@ class KeyRanges:
             found.next = first + count
             return first
 
-    def stop(self, table: str) -> int:
-        """Return the key after the range; 0 if there is none."""
+    def unused(self, table: str) -> range:
+        """Return what is left of the range. Its `stop` is 0 if there is none."""
         found = self._ranges.get(table)
-        return 0 if found is None else found.stop
+        return range(0) if found is None else range(found.next, found.stop)
 
     def size(self, table: str, count: int, *, is_far: bool = False) -> int:
         """Return how many keys to reserve if `count` are needed."""

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pyrqlite._engine.prepare import Rows
 from pyrqlite._engine.send_write import retry_missing_table
 from pyrqlite._engine.session import Session, call_options, send_query, send_repeatable
-from pyrqlite._engine.transaction.versions import watermark_and_note
+from pyrqlite._engine.transaction.versions import deleted_since_reservation, watermark_and_note
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import Region
@@ -82,17 +82,26 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
     Keys follow time: else a reader of `WHERE id > last` would miss rows, even of writers that never overlap.
     """
     ranges, name = session.database.row_keys, fold(table.name)
-    before = ranges.stop(name)
-    if not before and not ranges.is_reserving(name):
+    before = ranges.unused(name)
+    if not before.stop and not ranges.is_reserving(name):
         return 0  # any range will be newer than this call
-    result, *others = (yield from send_query(session, [last_keys(table), *piggyback.items])).results
-    piggyback.take(others)
+    items: list[Item] = [last_keys(table)]
+    if before and table.autoincrement:
+        # A program may have given one of these keys to a row, and deleted it. That leaves no other trace.
+        items.append(deleted_since_reservation(name, before))
+    results = (yield from send_query(session, [*items, *piggyback.items])).results
+    result, *deletions = results[: len(items)]
+    piggyback.take(results[len(items) :])
     # If a table is missing, the next reservation makes it or reports it.
     largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
     yield from _wait_for_range(session, name)
-    stop = ranges.stop(name)
+    stop = ranges.unused(name).stop
     # A reserved key counts even without a row: that may have been read and deleted.
-    is_latest = reserved == stop - 1 or (stop != before and reserved < stop)
+    if stop != before.stop:
+        is_latest = reserved < stop
+    else:
+        is_spent = any(each.error or each.values[0][0] for each in deletions)
+        is_latest = reserved == stop - 1 and not is_spent
     if is_latest and largest < stop:
         return largest
     ranges.drop(name)

@@ -55,6 +55,26 @@ def test_keys_follow_deleted_and_explicit_ones(
     assert add(one, 6) == 9
 
 
+@pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
+@pytest.mark.parametrize("condition", ["id = 6", "n IS NULL"])
+def test_autoincrement_never_repeats_a_key_that_was_given_and_deleted(
+    outbox: str, one: Connection, stranger: Connection, condition: str
+) -> None:
+    assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]  # 5 to 7 are reserved too
+    for sql in "INSERT INTO outbox (id) VALUES (6)", f"DELETE FROM outbox WHERE {condition}":
+        stranger.execute(sql)
+        stranger.commit()
+    assert add(one, 4) == 8
+
+
+def test_deleting_an_older_row_leaves_no_gap(
+    outbox: str, one: Connection, other: Connection
+) -> None:
+    assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]
+    other.execute("DELETE FROM outbox WHERE id = 4")
+    assert add(one, 4) == 5
+
+
 def test_a_single_client_seldom_reserves(outbox: str, one: Connection) -> None:
     add(one, 1)
     transport = counting(one)

@@ -37,6 +37,18 @@ def run(shell: PlainClient, sql: str) -> None:
     assert "error" not in shell.send("POST", "/db/execute", json.dumps([sql]).encode()).text
 
 
+def test_a_dropped_index_refuses_nothing_before_the_first_commit(enforcing: str) -> None:
+    """Until then there is no version table, so the clock does not tell the version of the schema."""
+    with PlainClient(enforcing) as shell, closing(pyrqlite.connect(enforcing)) as client:
+        run(shell, "CREATE TABLE tag (id INT PRIMARY KEY, name); INSERT INTO tag VALUES (1, 'a')")
+        run(shell, "CREATE UNIQUE INDEX named ON tag (name)")
+        assert query(client, "SELECT name FROM tag") == [("a",)]
+        client.rollback()
+        run(shell, "DROP INDEX named")
+        assert client.execute("INSERT INTO tag VALUES (2, 'a')").rowcount == 1
+        client.rollback()
+
+
 @pytest.mark.parametrize("table", ["new", "plain"])
 @pytest.mark.parametrize("way", ["returning", "many", "queue", "script", "transaction"])
 def test_a_new_default_is_not_left_to_the_nodes(

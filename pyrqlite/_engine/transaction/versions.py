@@ -90,6 +90,14 @@ _CHANGED_PARTITIONS = one_line(f"""
     -- If the clock has not moved, SQLite looks at no range.
     WHERE (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') > ? AND n > ?
 """)
+_DELETED_SINCE = one_line(f"""
+    SELECT count(*) FROM {VERSIONS}
+    WHERE n > coalesce((SELECT n FROM {VERSIONS} WHERE name = ?1), 0) AND (
+        name IN (?2, '{EVERYTHING}')
+        -- The buckets of consecutive keys are consecutive, and wrap around.
+        OR name BETWEEN ?3 AND ?4 AND (substr(name, length(?3) + 1) - ?5) & {BUCKET_MASK} < ?6
+    )
+""")
 # The time of the last request to write, refused or not. Unlike the clock it is the same on all nodes, so only a
 # restore can put it behind a time that a client has seen.
 _WATERMARK = "watermark"
@@ -277,6 +285,14 @@ def changed_regions(time: int, regions: Sequence[Region]) -> Item:
 def changed_partitions(time: int, ranges: Mapping[str, str]) -> Item:
     """Return the same for all regions in ranges from a first to a last name."""
     return [_CHANGED_PARTITIONS, dumps(ranges).decode(), time, time]
+
+
+def deleted_since_reservation(table: str, keys: range) -> Item:
+    """Return the query whether a table with AUTOINCREMENT may have lost a row with one of these keys."""
+    existence = Partition.by_existence(table)
+    first, last = existence.region(0).partition_range
+    names = map(str, (Region.sequence(table), existence.unspecified, first, last))
+    return [_DELETED_SINCE, *names, keys.start, len(keys)]
 
 
 def _json_array(regions: Sequence[str]) -> str:
