@@ -37,6 +37,23 @@ def run(shell: PlainClient, sql: str) -> None:
     assert "error" not in shell.send("POST", "/db/execute", json.dumps([sql]).encode()).text
 
 
+@pytest.mark.parametrize("is_dry_run", [False, True])
+def test_a_block_does_not_see_its_own_row_with_two_widths(
+    one: Connection, shell: PlainClient, request: pytest.FixtureRequest, is_dry_run: bool
+) -> None:
+    if is_dry_run:
+        request.getfixturevalue("without_workspace")
+    one.executescript(
+        "CREATE TABLE tag (id INT PRIMARY KEY, name); INSERT INTO tag VALUES (1, 'a')"
+    )
+    one.execute("BEGIN")
+    assert query(one, "UPDATE tag SET name = 'b' WHERE id = 1 RETURNING *") == [(1, "b")]
+    run(shell, "ALTER TABLE tag ADD color")
+    with pytest.raises(SerializationError):
+        query(one, "SELECT * FROM tag WHERE id = 2")
+    one.rollback()
+
+
 def test_a_dropped_index_refuses_nothing_before_the_first_commit(enforcing: str) -> None:
     """Until then there is no version table, so the clock does not tell the version of the schema."""
     with PlainClient(enforcing) as shell, closing(pyrqlite.connect(enforcing)) as client:

@@ -243,9 +243,12 @@ def needs_replay(history: History) -> bool:
 def make_consistent(session: Session, history: History) -> Flow[None]:
     """Raise SerializationError if the reads could not have been made at one moment."""
     if history.schemas.spans_versions:
-        if history.workspace is not None:  # it would repeat its reads with the old columns
+        # Writes, and the reads of the workspace, would be repeated with the old columns.
+        if history.workspace is not None or history.writes:
             schema = yield from current_schema(session)
-            if schema is None or not history.fits_workspace(schema):
+            if schema is None or not (
+                history.fits_workspace(schema) and history.schemas.writes_hold_for(schema)
+            ):
                 raise SerializationError(_OTHER_SCHEMA)
         due = [each for each in history.observations if each.is_repeatable]
         yield from repeat(session, history, due)

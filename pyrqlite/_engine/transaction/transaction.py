@@ -428,6 +428,7 @@ class Transaction:
             self._session, [*probes, *earlier, *items], has_keys_off=self.history.has_keys_off
         )
         check_version(self._session, found.clock)
+        self.history.schemas.note_version(found.clock)
         self.advance(found.results[: len(probes)], found.time)
         found = found._replace(results=found.results[len(probes) :])
         self.check_usable()

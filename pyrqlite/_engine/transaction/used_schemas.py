@@ -22,7 +22,7 @@ class UsedSchemas:
         self.is_mixed = False
         # The schemas that writes were planned with, each with the names that these rest on.
         self._of_writes: dict[Schema, set[str]] = {}
-        # SQLite's `schema_version` at the last read, and whether it has changed since all reads were compared.
+        # SQLite's `schema_version` at the last request, and whether it has changed since all reads were compared.
         self._version: int | None = None
         self.spans_versions = False
 
@@ -63,7 +63,7 @@ class UsedSchemas:
         return all(schema.defines_as(old, names) for old, names in self._of_writes.items())
 
     def note_version(self, clock: Result) -> None:
-        """Take the result of CLOCK in a read. It is the only trace of DDL by a program without the driver."""
+        """Take the result of CLOCK. It is the only trace of DDL by a program without the driver."""
         if clock.error is None:
             version = clock.values[0][1]
             self.spans_versions |= self._version not in (None, version)

@@ -475,6 +475,7 @@ class Workspace:
         is_small = len(covers) == 1 and covers[0].columns and session.database.clock.latest
         results = (yield from send_as_one(send, items) if is_small else send(items)).results
         check_version(session, results[0])
+        self._history.schemas.note_version(results[0])
         if results[0].error is not None and not self._has_checked_schema:
             session.database.schema_cache.doubt()  # nor does the clock tell its version then
         self._has_checked_schema = True
