@@ -35,6 +35,13 @@ def one(url: str, other: Connection) -> Iterator[Connection]:
         connection.rollback()
 
 
+@pytest.fixture(params=["workspace", "dry run"])
+def each_way(request: pytest.FixtureRequest) -> None:
+    if request.param == "dry run":
+        request.getfixturevalue("without_workspace")
+
+
+@pytest.mark.usefixtures("each_way")
 def test_a_new_row_does_not_get_the_children_of_its_twin(
     one: Connection, other: Connection
 ) -> None:
@@ -55,17 +62,10 @@ def test_the_same_for_a_reserved_key(one: Connection, other: Connection) -> None
 
 @pytest.mark.parametrize("table", ["team", "task"])
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
-@pytest.mark.parametrize("is_dry_run", [False, True])
+@pytest.mark.usefixtures("each_way")
 def test_the_same_for_any_key_that_the_driver_has_chosen(
-    url: str,
-    other: Connection,
-    request: pytest.FixtureRequest,
-    table: str,
-    level: str,
-    is_dry_run: bool,
+    url: str, other: Connection, table: str, level: str
 ) -> None:
-    if is_dry_run:
-        request.getfixturevalue("without_workspace")
     with closing(pyrqlite.connect(url, isolation_level=level)) as one:
         one.execute("BEGIN")
         key = one.execute(f"INSERT INTO {table} (n) VALUES (1)").lastrowid
@@ -88,6 +88,7 @@ def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: 
     assert query(other, "SELECT * FROM team") == [(1, 1)]
 
 
+@pytest.mark.usefixtures("each_way")
 def test_a_new_row_keeps_its_parent(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO person VALUES ('ada', 1)")
     other.execute("DELETE FROM team WHERE id = 1")
@@ -111,4 +112,15 @@ def test_other_writes_cost_at_most_one_look(one: Connection, other: Connection) 
     for _ in range(3):
         query(one, "SELECT * FROM note")
     assert len(sent.requests) == 3 + 1
+    one.commit()
+
+
+@pytest.mark.usefixtures("without_workspace")
+def test_a_dry_run_is_not_repeated_for_its_own_premise(one: Connection, other: Connection) -> None:
+    one.execute("INSERT INTO person VALUES ('ada', NULL)")
+    sent = counting(one)
+    for name in "bcd":
+        other.execute("INSERT INTO person VALUES (?, NULL)", (name.upper(),))
+        one.execute("INSERT INTO person VALUES (?, NULL)", (name,))
+    assert len(sent.requests) == 3 + 3  # with those of the other client
     one.commit()

@@ -61,8 +61,9 @@ def assume_free(session: Session, transaction: Transaction, plan: WritePlan, key
     assert plan.keys is not None
     table, history = plan.keys.table, transaction.history
     cover, regions = cover_of_keys(table, keys)
+    # SQLite's own next key may be that of a row which the transaction has deleted.
     is_reserved = cover.table in history.keys.taken
-    premise = Premise(cover, False, plan.statement.text, may_be_deleted=not is_reserved)
+    premise = Premise(cover, statement=plan.statement.text, needs_dry_run=not is_reserved)
     history.assume(premise, regions, session.database.clock.latest)
 
 

@@ -22,10 +22,10 @@ from pyrqlite._transport.io import Flow
 class Premise(NamedTuple):
     """That a cover has rows on the server, or that it has none."""
 
-    cover: Cover
-    has_rows: bool
+    cover: Cover | None  # None for an INSERT that only the server has run: any change may break it
+    has_rows: bool = False
     statement: str | None = None  # the INSERT, if the driver has chosen the keys of the cover
-    may_be_deleted: bool = False  # they may be those of rows that the transaction has deleted
+    needs_dry_run: bool = False  # if it is broken, the INSERT may succeed all the same
 
 
 class Premises:
@@ -43,12 +43,13 @@ class Premises:
             self._by_region[region].add(premise)
 
     def take_broken(self, session: Session) -> Flow[list[Premise]]:
-        """Look at those whose regions have changed. Remove and return those that do not hold any more."""
+        """Look at those whose regions have changed. Return those that may not hold any more."""
         regions = [*self._read_set.doubted]
-        due = [*{premise for region in regions for premise in self._by_region[region]}]
+        doubted = {premise for region in regions for premise in self._by_region[region]}
+        due = {each: each.cover for each in doubted if each.cover is not None}
         items = [
-            item(f"SELECT EXISTS (SELECT 1 FROM {each.cover.source})", each.cover.values)
-            for each in due
+            item(f"SELECT EXISTS (SELECT 1 FROM {cover.source})", cover.values)
+            for cover in due.values()
         ]
         clock, *results = (yield from send_query(session, [versions.CLOCK, *items])).results
         broken = [
@@ -59,4 +60,13 @@ class Premises:
         for region in regions:
             self._by_region[region].difference_update(broken)
         self._read_set.reassume(regions, session.database.clock.read(clock))
-        return broken
+        return [*broken, *doubted.difference(due)]
+
+    def note_dry_run(self, time: int) -> None:
+        """Note that all writes have succeeded at this time, so that the premises without a cover hold."""
+        regions = [
+            region
+            for region in self._read_set.doubted
+            if not any(each.cover for each in self._by_region[region])
+        ]
+        self._read_set.reassume(regions, time)

@@ -362,9 +362,9 @@ class Transaction:
         """Raise SerializationError if others are known to have made an earlier INSERT impossible."""
         broken = yield from self.history.premises.take_broken(self._session)
         for premise in broken:
-            if premise.statement is not None and not premise.may_be_deleted:
+            if premise.statement is not None and not premise.needs_dry_run:
                 raise conflict(premise.statement, frozenset())
-        if any(premise.may_be_deleted for premise in broken):
+        if any(premise.needs_dry_run for premise in broken):
             yield from self.run_after_writes([])  # it raises if the INSERT fails now
         if broken and self.history.workspace is not None:
             yield from self.history.workspace.refresh()  # REPLACE, say, succeeds all the same
@@ -436,6 +436,7 @@ class Transaction:
         if error is not None:
             yield from self.abort(error)
             raise error
+        self.history.premises.note_dry_run(found.time)
         return found._replace(results=found.results[len(earlier) :])
 
     def abort_on_conflict(self, flow: Flow[T]) -> Flow[T]:

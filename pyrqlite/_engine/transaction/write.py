@@ -12,6 +12,7 @@ from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import assume_free, choose_keys
+from pyrqlite._engine.transaction.premises import Premise
 from pyrqlite._engine.transaction.steps import ObservedRows, Write
 from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
 from pyrqlite._engine.transaction.transaction import Transaction
@@ -196,6 +197,8 @@ def _run(
     observation.is_volatile = bool(outcome.rows) and transaction.history.returns_volatile(write)
     if not write.is_certain:
         transaction.history.observe(observation)
+    elif write.is_dml:
+        transaction.history.assume(Premise(None, needs_dry_run=True), write.access.wide, found.time)
     previous = transaction.schema or session.database.schema_cache.schema
     write.schema_after = schema_from_results(others, previous) if others else None
     write.result = observation
