@@ -69,14 +69,20 @@ def _caused_by(schema: Schema, change: Change) -> Iterator[Change]:
             yield from changes_of(write, change.resolution)
     if may_replace(schema, change):
         yield Change(change.table, "DELETE", fires_triggers=False)
+    for child, key, action in actions_after(schema, change):
+        if action == "CASCADE" and change.event == "DELETE":
+            yield Change(child, "DELETE")
+        elif action in ("CASCADE", "SET NULL", "SET DEFAULT"):
+            yield Change(child, "UPDATE", "ABORT", frozenset(key.columns))
+
+
+def actions_after(schema: Schema, change: Change) -> Iterator[tuple[str, ForeignKey, str]]:
+    """Yield the enforced foreign keys whose parents a change may remove, each with its table and its action."""
     references = schema.references.get(change.table, ()) if schema.enforces_foreign_keys else ()
     for child in {name for name, _ in references}:
         for key in schema.tables[child].foreign_keys:
-            action = action_of(schema, key, change)
-            if action == "CASCADE" and change.event == "DELETE":
-                yield Change(child, "DELETE")
-            elif action in ("CASCADE", "SET NULL", "SET DEFAULT"):
-                yield Change(child, "UPDATE", "ABORT", frozenset(key.columns))
+            if action := action_of(schema, key, change):
+                yield child, key, action
 
 
 def fired_by(schema: Schema, change: Change) -> Iterator[Trigger]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
+from pyrqlite._plan.cascades import actions_after, changes_of, consequences, may_replace
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import CURRENT_TIME, DATE_FUNCTIONS, meaning_of
 from pyrqlite._sql.identifiers import fold, words
-from pyrqlite._sql.schema import Column, Table
+from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite.types import Value
 
 # All supported servers have these. Their results depend neither on the connection nor on chance.
@@ -56,6 +57,19 @@ def check_alike(node: tree.Node) -> None:
                 raise NeedsServer(f"it calls {function}()")
             case tree.Like(operator="MATCH" | "REGEXP" as operator):
                 raise NeedsServer(f"it uses {operator}")
+
+
+def check_parent_keys(write: tree.Write, schema: Schema) -> None:
+    """Raise NeedsServer if a write sets the key of a parent in a way that SQLite 3.53 may refuse, and 3.55 not.
+
+    That is so in a table that refers to itself, and with REPLACE.
+    """
+    if not (schema.enforces_foreign_keys and schema.references):
+        return
+    for change in consequences(schema, changes_of(write)):
+        for child, _, _ in actions_after(schema, change) if change.event == "UPDATE" else ():
+            if child == change.table or may_replace(schema, change):
+                raise NeedsServer(f"versions of SQLite differ in a new key of {change.table}")
 
 
 # Functions that are alike for most values

@@ -19,7 +19,7 @@ from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
-from pyrqlite._plan.workspace.alike import check_alike, check_upsert
+from pyrqlite._plan.workspace.alike import check_alike, check_parent_keys, check_upsert
 from pyrqlite._plan.workspace.covers import Layout, NeedsServer, Row
 from pyrqlite._plan.workspace.hooks import is_search_index
 from pyrqlite._plan.workspace.scans import Scan, Scans
@@ -103,6 +103,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
         raise NeedsServer("it is neither a query nor a write of rows")
     target = layouts[node.target.name.folded]
     check_write(node, target, scans)
+    check_parent_keys(node, schema)
     triggers = fired_triggers(node, schema)
     steps = [
         step

@@ -1,0 +1,41 @@
+"""SQLite 3.53 refuses some changes of a parent's key that 3.55 accepts. The server decides."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, IntegrityError
+
+SCHEMA = """
+CREATE TABLE node (id TEXT PRIMARY KEY, parent TEXT REFERENCES node);
+CREATE TABLE team (id TEXT PRIMARY KEY, name TEXT UNIQUE);
+CREATE TABLE member (team TEXT REFERENCES team ON UPDATE CASCADE);
+INSERT INTO node VALUES ('root', 'root'), ('leaf', 'root');
+INSERT INTO team VALUES ('a', 'red'), ('b', 'blue')
+"""
+
+
+def result(connection: Connection, sql: str) -> int | str:
+    try:
+        return connection.execute(sql).rowcount
+    except IntegrityError as error:
+        return str(error)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "UPDATE node SET id = 'root' WHERE id = 'root'",
+        "UPDATE OR REPLACE team SET id = 'a' WHERE id = 'b'",
+    ],
+)
+def test_the_same_in_a_transaction_as_outside(enforcing: str, sql: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+        connection.executescript(SCHEMA)
+        connection.execute("BEGIN")
+        told = result(connection, sql)
+        connection.execute("ROLLBACK")
+        assert told == result(connection, sql)
