@@ -116,9 +116,13 @@ class ForeignKey:
     parent: str
     is_deferred: bool  # it is only enforced at the end of a transaction
     parent_columns: tuple[str, ...] = ()  # none for its primary key
-    has_action: bool = True  # a change of the parent is refused at once, or changes the children
     on_delete: str = ""  # as in `tree.ForeignKey`; empty if it is not known
     on_update: str = ""
+
+    @property
+    def has_action(self) -> bool:
+        """Whether a change of the parent may be refused at once, or change the children."""
+        return {self.on_delete, self.on_update} != {"NO ACTION"}
 
 
 @dataclass(frozen=True)
@@ -293,7 +297,6 @@ class Table:
                 key.parent.folded,
                 key.is_deferred,
                 tuple(name.folded for name in key.parent_columns),
-                has_action={key.on_delete, key.on_update} != {"NO ACTION"},
                 on_delete=key.on_delete,
                 on_update=key.on_update,
             )

@@ -175,11 +175,11 @@ def _run(
     """
     if not write.is_observed:
         return Outcome()
-    items = [*write.items]
-    if not transaction.history.has_keys_off:
-        items += statement_checks(write.unchecked_tables, write.schema)
+    has_keys_off = transaction.history.has_keys_off
+    checks = [] if has_keys_off else statement_checks(write.unchecked_tables, write.schema)
+    items = [*write.items, *checks]
     asked = SCHEMA_QUERIES if write.changes_schema else ()
-    if items == write.items and needs_count(session, write, keyed.plan):
+    if not checks and needs_count(session, write, keyed.plan):
         found = yield from run_and_count(transaction, write)
     else:
         found = yield from transaction.run_after_writes([*items, *asked])

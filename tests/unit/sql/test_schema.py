@@ -265,11 +265,11 @@ def test_reading_a_create_table() -> None:
         assert each.autoincrement
         assert [key.parent for key in each.foreign_keys] == [*"pqrss"]
     assert table.foreign_keys == [
-        ForeignKey(("b",), "p", False, ("x",)),
-        ForeignKey(("c",), "q", False),
-        ForeignKey(("a", "b"), "r", False, ("x", "y")),
-        ForeignKey(("c",), "s", True, has_action=False),
-        ForeignKey(("c",), "s", False, has_action=False),
+        ForeignKey(("b",), "p", False, ("x",), "CASCADE", "NO ACTION"),
+        ForeignKey(("c",), "q", False, (), "NO ACTION", "SET NULL"),
+        ForeignKey(("a", "b"), "r", False, ("x", "y"), "SET DEFAULT", "RESTRICT"),
+        ForeignKey(("c",), "s", True, (), "NO ACTION", "NO ACTION"),
+        ForeignKey(("c",), "s", False, (), "NO ACTION", "NO ACTION"),
     ]
 
 
