@@ -247,12 +247,13 @@ class Sandbox:
         sqlite = self._sqlite
         sqlite.execute("SAVEPOINT attempt")
         sqlite.set_last_insert_rowid(_NO_ROWID)
-        before = sqlite.total_changes()
+        before, held = sqlite.total_changes(), len(self._held)
         self._execute(attempt, rows)
         if not attempt.with_automatic_keys.isdisjoint(attempt.read):
             attempt.refusal = "a trigger reads rows whose keys the server makes"
         if attempt.missing or attempt.refusal or attempt.error:
             sqlite.execute("ROLLBACK TO attempt; RELEASE attempt")
+            _truncate(self._held, held)  # no commit finds out whether its keys are still free
             return
         sqlite.execute("RELEASE attempt")
         attempt.total_changes = sqlite.total_changes() - before
