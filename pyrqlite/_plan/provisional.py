@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 from typing import NamedTuple
 
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.determinism.defaults import omitted_defaults
-from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
+from pyrqlite._plan.determinism.triggers import fired_triggers
 from pyrqlite._plan.footprint import read_columns
 from pyrqlite._plan.ordinary import with_views
 from pyrqlite._sql import tree
@@ -33,7 +34,7 @@ def stored_columns(
     """
     triggers = fired_triggers(write, schema)
     steps: list[tuple[tree.Write, Trigger | None]] = [(write, None)]
-    steps += [(step, each) for each in triggers for step in writes_of(each.definition)]
+    steps += [(step, each) for each in triggers for step in writes_of(each)]
     target = write.target.name.folded
     stays_in_rows = all(
         _keeps_to_row(step, trigger, schema)

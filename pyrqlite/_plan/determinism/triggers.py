@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema, Trigger, reachable
 
@@ -20,11 +21,6 @@ def fired_triggers(write: tree.Write, schema: Schema) -> list[Trigger]:
         return []
     events = reachable(_events(write), lambda event: _consequences(event, schema))
     return [trigger for event in events for trigger in _triggers(event, schema)]
-
-
-def writes_of(trigger: tree.Node) -> list[tree.Write]:
-    """Return the writes in the definition of a trigger."""
-    return [step for step in trigger.children() if isinstance(step, tree.Write)]
 
 
 def _events(write: tree.Write) -> Iterator[_Event]:
@@ -45,7 +41,7 @@ def _triggers(event: _Event, schema: Schema) -> Iterator[Trigger]:
 
 def _consequences(event: _Event, schema: Schema) -> Iterator[_Event]:
     for trigger in _triggers(event, schema):
-        for write in writes_of(trigger.definition):
+        for write in writes_of(trigger):
             yield from _events(write)
     if event.verb == "INSERT" or not schema.enforces_foreign_keys:
         return

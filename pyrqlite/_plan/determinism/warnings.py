@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
-from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
+from pyrqlite._plan.determinism.triggers import fired_triggers
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
 from pyrqlite._sql.identifiers import fold
@@ -118,7 +119,7 @@ def _causes_in(write: tree.Write, schema: Schema) -> Iterator[Cause]:
 
 def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]:
     for trigger in triggers:
-        uses_default = any(_uses_default(write, schema) for write in writes_of(trigger.definition))
+        uses_default = any(_uses_default(write, schema) for write in writes_of(trigger))
         if uses_default or trigger.sources & _VARIES:
             yield _cause("trigger", trigger.name)
         if schema.views:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.clauses import (
     Cells,
     assigned_cells,
@@ -15,7 +16,7 @@ from pyrqlite._plan.clauses import (
     inserted_rows,
     names_in,
 )
-from pyrqlite._plan.determinism.triggers import fired_triggers, writes_of
+from pyrqlite._plan.determinism.triggers import fired_triggers
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
@@ -108,7 +109,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     steps = [
         step
         for trigger in triggers
-        for step in writes_of(trigger.definition)
+        for step in writes_of(trigger)
         if not is_search_index(schema.table(step.target.name.folded))
     ]
     tables = [layouts[name] for name in sorted(written) if not is_search_index(schema.table(name))]
