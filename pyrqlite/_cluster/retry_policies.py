@@ -27,9 +27,12 @@ def leader_retry() -> tenacity.Retrying:
     """Return a policy that waits up to 10 seconds for a leader. An election seldom takes more than 3."""
     import tenacity
 
+    last = 8.5  # when the last attempt begins; its search may take another second
+    pause = tenacity.wait_random_exponential(multiplier=0.05, max=0.5)
     return tenacity.Retrying(
-        stop=tenacity.stop_before_delay(8.5),  # the last search may take another second
-        wait=tenacity.wait_random_exponential(multiplier=0.05, max=0.5),
+        stop=tenacity.stop_after_delay(last),
+        # A long pause is cut. If it ended the wait, chance would decide whether a late leader is found.
+        wait=lambda state: max(0.0, min(pause(state), last - (state.seconds_since_start or 0.0))),
         retry=tenacity.retry_if_exception_type(NoLeaderError),
     )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import random
 import time
 from dataclasses import dataclass, field
 
@@ -34,6 +35,7 @@ class Network(World):
     now: float = START
     rotation: str = "abc"
     is_writing: bool = False
+    jitter: float = 0.5  # each random pause is this share of the longest
     turns: itertools.count[int] = field(default_factory=itertools.count)
 
     def begin(self, hosts: str, mute: bool = False) -> Cluster:
@@ -93,6 +95,7 @@ class Network(World):
 def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     network = Network()
     monkeypatch.setattr(time, "monotonic", lambda: network.now)
+    monkeypatch.setattr(random, "uniform", lambda low, high: low + (high - low) * network.jitter)
     return network
 
 
@@ -208,9 +211,10 @@ def run_on_the_clock(network: Network, cluster: Cluster, *replies: Answering) ->
 
 
 @any_user
-def test_late_election_behind_a_proxy(network: Network, mute: bool) -> None:
+@pytest.mark.parametrize("jitter", [0.2, 0.6, 1.0])
+def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: float) -> None:
     """A search has met only the frozen node. The new leader's own address cannot be reached from here."""
-    cluster = network.begin("lb", mute)
+    cluster, network.jitter = network.begin("lb", mute), jitter
     cluster.discovery = True
     network.elect(is_frozen=True)
     network.told["hidden"] = Told(silent=True)
