@@ -15,13 +15,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from pyrqlite._plan.footprint import Footprint, footprint
+from pyrqlite._plan.cascades import (
+    Change,
+    changes_of,
+    consequences,
+    fired_triggers,
+    may_remove,
+    may_remove_parent,
+)
+from pyrqlite._plan.footprint import footprint
 from pyrqlite._plan.row_keys import SEQUENCES, UnkeyedInsert, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import int_too_large
-from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.schema import ForeignKey, Schema, Table
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import DataError
@@ -52,55 +60,60 @@ def is_packable(statement: Statement) -> bool:
     return False
 
 
-def needs_single_rows(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether it matters for this schema that each row is a statement of its own.
+def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether the rows of an INSERT may share one statement in this schema.
 
     Only at the end of a statement does SQLite look for orphans, and bring sqlite_sequence up to date.
     """
     if schema is None:  # the user may not read it
-        return True
+        return False
+    insert = statement.tree
+    assert isinstance(insert, tree.Insert)
+    triggers = [each.definition for each in fired_triggers(insert, schema)]
+    if not all(isinstance(each, tree.CreateTrigger) for each in triggers):
+        return False
     found = footprint(statement, schema)
-    if found is None:
-        return schema.enforces_foreign_keys and bool(schema.references)
-    return SEQUENCES in found.read or (
-        schema.enforces_foreign_keys and _may_hide_orphan(statement, schema, found)
+    if found is not None and SEQUENCES in found.read:
+        return False
+    if not schema.enforces_foreign_keys:
+        return True
+    changes = consequences(schema, changes_of(insert))
+    only_aborts = _only_aborts([insert, *triggers], changes, schema)
+    return all(
+        _keeps_orphans(schema, child, key, changes, only_aborts=only_aborts)
+        for child in schema.tables.values()
+        for key in child.foreign_keys
+        if not key.is_deferred
     )
 
 
-def _may_hide_orphan(statement: Statement, schema: Schema, found: Footprint) -> bool:
-    """Return whether a later row may add the parent of an orphan, change the orphan, or raise an error first."""
-    written = found.written
-    triggers = [each.definition for name in written for each in schema.triggers_on(name)]
-    resolutions = {
-        node.resolution
-        for each in (statement.tree, *triggers)
+def _only_aborts(code: Sequence[tree.Node], changes: Sequence[Change], schema: Schema) -> bool:
+    """Return whether any error of a later row has the same effect as that of an orphan."""
+    tables = filter(None, (schema.tables.get(change.table) for change in changes))
+    return not any(table.resolves_conflicts for table in tables) and not any(
+        node.resolution in ("ROLLBACK", "FAIL")
+        for each in code
         for node in each.walk(tree.Node)
         if isinstance(node, tree.Insert | tree.Update | tree.Raise)
-    }
-    may_end = not resolutions.isdisjoint(("ROLLBACK", "FAIL"))
+    )
 
-    def may_remove(table: Table, columns: Sequence[str]) -> bool:
-        """Return whether a row may lose its values in these columns; without any, in its primary key."""
-        names = {*columns} or {fold(each.name) for each in table.primary_key}
-        if any(each.generated and fold(each.name) in names for each in table.columns):
-            names.update(found.updated)
-        return fold(table.name) in written and (
-            "REPLACE" in resolutions
-            or table.resolves_conflicts
-            or fold(table.name) in found.deleted
-            or not names.union(["rowid"]).isdisjoint(found.updated)
-        )
 
-    for name, child in schema.tables.items():
-        for key in (each for each in child.foreign_keys if not each.is_deferred):
-            parent = schema.tables.get(key.parent)
-            if parent is not None and may_remove(parent, key.parent_columns):
-                return True
-            if name in written and (
-                key.parent in written or may_end or may_remove(child, key.columns)
-            ):
-                return True
-    return False
+def _keeps_orphans(
+    schema: Schema, child: Table, key: ForeignKey, changes: Sequence[Change], *, only_aborts: bool
+) -> bool:
+    """Return whether each orphan that a row makes for this key is still there after the last row."""
+    if any(may_remove_parent(schema, key, change) for change in changes):
+        return False
+    of_children = [change for change in changes if change.table == fold(child.name)]
+    if not any(
+        change.event == "INSERT" or may_remove(child, key.columns, change) for change in of_children
+    ):
+        return True  # there are none
+    return (
+        only_aborts
+        and not any(change.table == key.parent and change.event == "INSERT" for change in changes)
+        and not any(may_remove(child, key.columns, change) for change in of_children)
+    )
 
 
 def _runs_for_each_row(upsert: tree.Upsert) -> bool:

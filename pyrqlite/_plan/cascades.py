@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from pyrqlite._plan.syntax import resolution
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import ROWID_NAMES, ForeignKey, Schema, Trigger, reachable
+from pyrqlite._sql.schema import ROWID_NAMES, ForeignKey, Schema, Table, Trigger, reachable
 from pyrqlite._sql.statement import Statement
 
 
@@ -94,6 +94,13 @@ def fired_by(schema: Schema, change: Change) -> Iterator[Trigger]:
             yield trigger
 
 
+def fired_triggers(write: tree.Write, schema: Schema) -> list[Trigger]:
+    """Return the triggers that a write may fire: directly, through other triggers, and through foreign keys."""
+    changes = consequences(schema, changes_of(write)) if schema.triggers else []
+    fired = {each.name: each for change in changes for each in fired_by(schema, change)}
+    return [*fired.values()]
+
+
 def writes_of(trigger: Trigger) -> list[tree.Write]:
     """Return the writes of a trigger in their order; none if the grammar does not know it."""
     body = trigger.definition.body if isinstance(trigger.definition, tree.CreateTrigger) else []
@@ -105,6 +112,8 @@ def may_replace(schema: Schema, change: Change) -> bool:
     table = schema.tables.get(change.table)
     if table is None or change.event == "DELETE":
         return False
+    if isinstance(table.definition, tree.Unknown) and table.resolves_conflicts:
+        return True
     return change.resolution == "REPLACE" or (
         table.resolves_conflicts
         and any(
@@ -116,11 +125,24 @@ def may_replace(schema: Schema, change: Change) -> bool:
 
 def action_of(schema: Schema, key: ForeignKey, change: Change) -> str:
     """Return the action of a foreign key that follows a change; empty if that leaves its parents alone."""
+    if not may_remove_parent(schema, key, change):
+        return ""
+    return key.on_delete if change.event == "DELETE" else key.on_update
+
+
+def may_remove_parent(schema: Schema, key: ForeignKey, change: Change) -> bool:
+    """Return whether a change may delete a row that a foreign key refers to, or give it another key."""
     parent = schema.tables.get(key.parent)
     if parent is None or key.parent != change.table:
-        return ""
+        return False
+    return may_remove(
+        parent, key.parent_columns or [fold(c.name) for c in parent.primary_key], change
+    )
+
+
+def may_remove(table: Table, columns: Sequence[str], change: Change) -> bool:
+    """Return whether, by a change of this table, a row may lose its values in these columns."""
     if change.event != "UPDATE":
-        return key.on_delete if change.event == "DELETE" else ""
-    referred = key.parent_columns or [fold(each.name) for each in parent.primary_key]
-    is_generated = any(each.generated and fold(each.name) in referred for each in parent.columns)
-    return key.on_update if is_generated or change.may_set([*referred, *ROWID_NAMES]) else ""
+        return change.event == "DELETE"
+    is_generated = any(each.generated and fold(each.name) in columns for each in table.columns)
+    return is_generated or change.may_set([*columns, *ROWID_NAMES])

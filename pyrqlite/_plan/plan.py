@@ -12,7 +12,7 @@ from typing import Self
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
-from pyrqlite._plan.bulk_insert import is_packable, needs_single_rows
+from pyrqlite._plan.bulk_insert import has_independent_rows, is_packable
 from pyrqlite._plan.columns import (
     HEX,
     ResultColumns,
@@ -239,7 +239,7 @@ class WritePlan(Plan):
     @cached_property
     def is_packable(self) -> bool:
         """Whether many rows of values can travel as one JSON text."""
-        return is_packable(self.statement) and not needs_single_rows(self.statement, self.schema)
+        return is_packable(self.statement) and has_independent_rows(self.statement, self.schema)
 
     @cached_property
     def unchecked_tables(self) -> frozenset[str]:

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 from typing import NamedTuple
 
-from pyrqlite._plan.cascades import writes_of
+from pyrqlite._plan.cascades import fired_triggers, writes_of
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.determinism.defaults import omitted_defaults
-from pyrqlite._plan.determinism.triggers import fired_triggers
 from pyrqlite._plan.footprint import read_columns
 from pyrqlite._plan.ordinary import with_views
 from pyrqlite._sql import tree

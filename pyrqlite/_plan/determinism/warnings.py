@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from pyrqlite._plan.cascades import writes_of
+from pyrqlite._plan.cascades import fired_triggers, writes_of
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
-from pyrqlite._plan.determinism.triggers import fired_triggers
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
 from pyrqlite._sql.identifiers import fold

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pyrqlite._plan.determinism.triggers import fired_triggers
+from pyrqlite._plan.cascades import fired_triggers
 from pyrqlite._plan.workspace.alike import compared
 from pyrqlite._plan.workspace.covers import NeedsServer, Row
 from pyrqlite._sql import tree

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._plan.cascades import writes_of
+from pyrqlite._plan.cascades import fired_triggers, writes_of
 from pyrqlite._plan.clauses import (
     Cells,
     assigned_cells,
@@ -16,7 +16,6 @@ from pyrqlite._plan.clauses import (
     inserted_rows,
     names_in,
 )
-from pyrqlite._plan.determinism.triggers import fired_triggers
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
