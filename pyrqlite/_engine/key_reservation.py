@@ -131,9 +131,7 @@ def _reserve(
 
 
 def _notes(session: Session, table: Table) -> list[Item]:
-    """Note a change of SQLite's own sequence: a dry run may have told another transaction its next key."""
-    if not table.autoincrement:
-        return []
+    """Note the reservation: a dry run may have told another transaction the key that follows all reserved ones."""
     return watermark_and_note(session.database.clock, [Region.sequence(fold(table.name))])
 
 

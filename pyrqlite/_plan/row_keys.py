@@ -30,7 +30,7 @@ SEQUENCES = "sqlite_sequence"
 # The driver gives no larger key. After the largest integer SQLite chooses keys at random.
 LARGEST_KEY = 1 << 62
 _MOST_PLACEHOLDERS = 32766
-# Part of the error if another row has the reserved key, for an INSERT that resolves conflicts.
+# Part of the error if another row has the reserved key, for an INSERT that might not fail by itself.
 KEY_TAKEN = "pyrqlite:key taken"
 
 
@@ -118,12 +118,13 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     is_numbered = len(keys) == 1 or len(uses) < len(order)
     placeholder = ("?{}" if is_numbered else "?").format
     resolves_conflicts = bool(insert.resolution or insert.upserts or table.resolves_conflicts)
+    may_miss_taken_key = resolves_conflicts or any(each.ignores for each in table.triggers)
     keyed = [slot.fill(placeholder(slot.number)) for slot in others]
     for slot in keys:
         value = placeholder(slot.number)
         # It must not replace, update or skip a row because of a key that the application has not given.
         keyed.append(
-            slot.fill(_unless_taken(table.name, key, value) if resolves_conflicts else value)
+            slot.fill(_unless_taken(table.name, key, value) if may_miss_taken_key else value)
         )
     unkeyed = [slot.fill("NULL") for slot in keys if slot.number > given]
     return UnkeyedInsert(

@@ -76,21 +76,6 @@ def test_the_same_for_any_key_that_the_driver_has_chosen(
         one.rollback()
 
 
-@pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
-def test_the_key_of_a_failed_insert_is_not_taken_for_free(
-    url: str, other: Connection, level: str
-) -> None:
-    other.execute("CREATE TABLE job (id INTEGER PRIMARY KEY, name UNIQUE)")
-    other.execute("INSERT INTO job VALUES (1, 'a')")
-    with closing(pyrqlite.connect(url, isolation_level=level)) as one:
-        one.execute("BEGIN")
-        with pytest.raises(pyrqlite.IntegrityError):
-            one.execute("INSERT INTO job (name) VALUES ('a')")
-        other.execute("INSERT INTO job VALUES (2, 'b')")
-        assert one.execute("UPDATE job SET name = 'c' WHERE id = 2").rowcount == 1
-        one.commit()
-
-
 def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: Connection) -> None:
     with closing(pyrqlite.connect(url, isolation_level="DEFERRED")) as one:
         one.execute("BEGIN")

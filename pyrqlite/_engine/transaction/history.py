@@ -390,7 +390,8 @@ class History:
         if observation.follows_writes and schema is not None:
             for name in self._tables_of_writes | observation.access.written:
                 table = schema.tables.get(name)
-                if table and table.autoincrement and Region.whole_table(name) in reads:
+                follows = name in self.keys.after_reserved or (table and table.autoincrement)
+                if follows and Region.whole_table(name) in reads:
                     regions.append(Region.sequence(name))
         return regions
 

@@ -44,7 +44,10 @@ def choose_keys(
     ):
         return KeyedRows(plan, rows)
     if session.is_pipelined:  # nobody is told the keys
-        return with_next_key(plan, rows)
+        keyed = with_next_key(plan, rows)
+        if keyed.unkeyed is not None:
+            transaction.history.keys.note_after_reserved(fold(table.name))
+        return keyed
     if not (takes_keys_of_sqlite(session) or follows_ddl):
         if table.autoincrement and _reads_sequences(plan):  # it would see its own reservation
             return KeyedRows(plan, rows)
@@ -64,7 +67,9 @@ def assume_free(session: Session, transaction: Transaction, plan: WritePlan, key
     # SQLite's own next key may be that of a row which the transaction has deleted.
     is_reserved = cover.table in history.keys.taken
     premise = Premise(cover, statement=plan.statement.text, needs_dry_run=not is_reserved)
-    history.assume(premise, regions, session.database.clock.latest)
+    # Later keys are counted up without a new look.
+    time = history.keys.first_look(cover.table, session.database.clock.latest)
+    history.assume(premise, regions, time)
 
 
 def _is_intact(transaction: Transaction, table: Table) -> bool:
@@ -101,6 +106,8 @@ def _reserved_key(
     own, name = transaction.history.keys, fold(table.name)
     if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
         return None
+    if not own.were_known(name) and Region.sequence(name) in transaction.history.read_set.times:
+        return None  # a reservation would change the key that an undone INSERT has shown
     after = max(own.largest.get(name, 0), own.taken.get(name, 0))
     first = yield from reserve_keys(
         session,

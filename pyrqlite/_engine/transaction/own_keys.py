@@ -30,15 +30,33 @@ class OwnKeys:
         self.sequences: set[str] = set()
         # The program has seen sqlite_sequence, which a reservation would change.
         self.has_read_sequences = False
+        # The tables in which a write has let the server find the key after all reserved ones.
+        self.after_reserved: set[str] = set()
+        # When the keys of each table were first looked at, by the clock of the version table.
+        self._times: dict[str, int] = {}
         self._unknown: set[str] = set()
+        self._ever_unknown: set[str] = set()  # also by undone writes
 
     def are_known(self, table: str) -> bool:
         """Return whether no write may have given the table a key above `largest`."""
         return self._unknown.isdisjoint((table, EVERYTHING))
 
+    def were_known(self, table: str) -> bool:
+        """Return whether that also holds for the writes that were undone."""
+        return self._ever_unknown.isdisjoint((table, EVERYTHING))
+
+    def first_look(self, table: str, now: int) -> int:
+        """Return when the keys of a table were first looked at. At the first call that is `now`."""
+        return self._times.setdefault(table, now)
+
+    def note_after_reserved(self, table: str) -> None:
+        """Note a write whose key the server finds after all reserved ones."""
+        self.after_reserved.add(table)
+
     def add(self, changes: KeyChanges, write_set: frozenset[Region]) -> None:
         """Note a write."""
         self._unknown |= changes.unknown
+        self._ever_unknown |= changes.unknown
         if (table := changes.table) is not None:
             self.largest[table] = max(self.largest.get(table, 0), changes.largest)
             if table in self.last:

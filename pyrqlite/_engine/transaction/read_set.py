@@ -32,6 +32,7 @@ class ReadSet:
         self._new_regions: list[Region] = []  # whose partitions are not among these yet
         self._valid_until = 0  # no region has changed between its own time and this one
         self._last_read = 0
+        self._unprobed: int | None = None  # the oldest time of the premises since the last probe
 
     @property
     def is_consistent(self) -> bool:
@@ -66,6 +67,7 @@ class ReadSet:
     def assume(self, regions: Iterable[Region], time: int) -> None:
         """Have probes ask for the regions of a premise that holds at this time."""
         self._note(self.assumed, dict.fromkeys(regions, time))
+        self._unprobed = time if self._unprobed is None else min(self._unprobed, time)
 
     def reassume(self, regions: Collection[Region], time: int) -> None:
         """Note that all premises of these regions were looked at again, at this time."""
@@ -86,13 +88,16 @@ class ReadSet:
 
     def probe(self) -> Item:
         """Return the query for what has changed since the set was last confirmed."""
+        since = self._valid_until
+        if self._unprobed is not None:
+            since = min(since, self._unprobed)
         if max(len(self.times), len(self.watched), len(self.assumed)) <= _MOST_LISTED:
             regions = [*self.times | self.watched | self.assumed]
             if len(regions) <= _MOST_LISTED:
-                return versions.changed_regions(self._valid_until, regions)
+                return versions.changed_regions(since, regions)
         self._partitions.update(region.partition_range for region in self._new_regions)
         self._new_regions.clear()
-        return versions.changed_partitions(self._valid_until, self._partitions)
+        return versions.changed_partitions(since, self._partitions)
 
     def confirm(self, result: Result, time: int) -> list[Region]:
         """Take the result of `probe` at this time, and return the regions that are newer than their reads."""
@@ -101,6 +106,7 @@ class ReadSet:
         if time < self._last_read:  # a restore, or a node that lags
             self.outdated.add(EVERYTHING)
             return [EVERYTHING]
+        self._unprobed = None
         self.outdated.update(name for name, n in result.values if n > self.watched.get(name, n))
         self.doubted.update(name for name, n in result.values if n > self.assumed.get(name, n))
         newer = [Region(name) for name, n in result.values if n > self.times.get(name, n)]

@@ -49,6 +49,8 @@ class Attempt:
     reserved: range  # keys of its target that no row has
     readings: ClockReadings
     missing: dict[Cover, None] = field(default_factory=dict)  # an ordered set
+    # The covers of the reserved keys that it has met.
+    free: dict[tuple[object, ...], None] = field(default_factory=dict)
     columns: list[tuple[str, str]] = field(default_factory=list)  # names and declared types
     rows: list[tuple[Any, ...]] = field(default_factory=list)
     count: int = 0  # of changed rows, in all runs
@@ -247,15 +249,16 @@ class Sandbox:
         sqlite = self._sqlite
         sqlite.execute("SAVEPOINT attempt")
         sqlite.set_last_insert_rowid(_NO_ROWID)
-        before, held = sqlite.total_changes(), len(self._held)
+        before = sqlite.total_changes()
         self._execute(attempt, rows)
         if not attempt.with_automatic_keys.isdisjoint(attempt.read):
             attempt.refusal = "a trigger reads rows whose keys the server makes"
         if attempt.missing or attempt.refusal or attempt.error:
             sqlite.execute("ROLLBACK TO attempt; RELEASE attempt")
-            _truncate(self._held, held)  # no commit finds out whether its keys are still free
             return
         sqlite.execute("RELEASE attempt")
+        # Only for a write that has succeeded does the commit find out whether its keys are still free.
+        self._held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before
         if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
             target = attempt.plan.target
@@ -441,7 +444,7 @@ class Sandbox:
         if attempt.reserved and _is_reserved(attempt, cover):
             if cover.table in self._stale and [*self._values_in([cover], cover.columns[0])]:
                 raise NeedsServer("only the server has deleted the row that had its key")
-            self._held[cover] = None
+            attempt.free[cover] = None
             return True
         if cover.table in self._stale:
             self._check_unchanged(cover)

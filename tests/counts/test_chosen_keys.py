@@ -1,0 +1,115 @@
+"""A key that the driver has chosen for a row is taken for free only while that is checked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, IntegrityError, SerializationError
+from tests.transactions.clients import query
+
+SCHEMA = """
+CREATE TABLE job (id INTEGER PRIMARY KEY {}, name UNIQUE, n DEFAULT 0 CHECK (n >= 0));
+CREATE TABLE note (job);
+INSERT INTO job VALUES (1, 'a', 0);
+"""
+any_level = pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
+
+
+@pytest.fixture(params=["", "AUTOINCREMENT"])
+def other(url: str, request: pytest.FixtureRequest) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(SCHEMA.format(request.param))
+        yield connection
+
+
+@pytest.fixture
+def one(url: str, other: Connection) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url)) as connection:
+        yield connection
+        connection.rollback()
+
+
+@any_level
+@pytest.mark.parametrize(
+    "failing",
+    [
+        "INSERT INTO job (name) VALUES ('a')",
+        "INSERT INTO job (name, n) VALUES ('c', -1) ON CONFLICT DO NOTHING",
+        "REPLACE INTO job (name, n) VALUES ('c', -1)",
+    ],
+)
+def test_failed_insert(url: str, other: Connection, level: str, failing: str) -> None:
+    with closing(pyrqlite.connect(url, isolation_level=level)) as one:
+        one.execute("BEGIN")
+        with pytest.raises(IntegrityError):
+            one.execute(failing)
+        other.execute("INSERT INTO job VALUES (2, 'b', 0)")
+        assert one.execute("UPDATE job SET name = 'c' WHERE id = 2").rowcount == 1
+        one.commit()
+
+
+@pytest.mark.usefixtures("short_transactions")
+def test_row_that_a_trigger_skips(one: Connection, other: Connection) -> None:
+    other.execute(
+        "CREATE TRIGGER named BEFORE INSERT ON job WHEN new.name = '' BEGIN SELECT RAISE(IGNORE); END"
+    )
+    one.execute("INSERT INTO job (name) VALUES ('')")
+    assert query(one, "SELECT * FROM job WHERE id = 2") == []
+    one.execute("INSERT INTO note VALUES ('there is no second job')")
+    other.execute("INSERT INTO job VALUES (2, 'b', 0)")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.usefixtures("short_transactions")
+def test_reservation_moves_the_key_of_a_pipeline(one: Connection, other: Connection) -> None:
+    with other.transaction():
+        other.execute("INSERT INTO job (name) VALUES ('b')")
+    with one.pipeline():
+        one.execute("INSERT INTO job (name) VALUES ('mine')")
+    [(key,)] = query(one, "SELECT id FROM job WHERE name = 'mine'")
+    one.execute("INSERT INTO note VALUES (?)", (key,))
+    with other.transaction():
+        other.execute("INSERT INTO job (name) VALUES ('theirs')")
+        with pytest.raises(SerializationError):
+            one.commit()
+
+
+@any_level
+def test_later_key_was_taken_before_it_was_chosen(url: str, other: Connection, level: str) -> None:
+    with closing(pyrqlite.connect(url, isolation_level=level)) as one:
+        one.execute("INSERT INTO job (name) VALUES ('b')")  # the next range has two keys
+        one.commit()
+        one.execute("BEGIN")
+        taken = (one.execute("INSERT INTO job (name) VALUES ('c')").lastrowid or 0) + 1
+        other.execute("INSERT INTO job VALUES (?, 'theirs', 0)", (taken,))
+        other.execute("INSERT INTO note VALUES (?)", (taken,))
+        query(one, "SELECT * FROM job WHERE id = 1")
+        with pytest.raises(SerializationError, match="INSERT INTO job"):  # noqa: PT012
+            key = one.execute("INSERT INTO job (name) VALUES ('d')").lastrowid
+            query(one, "SELECT * FROM note WHERE job = ?", key)
+        one.rollback()
+
+
+@pytest.mark.parametrize("is_pipelined", [False, True])
+def test_own_reservation_spares_an_undone_insert(
+    one: Connection, other: Connection, is_pipelined: bool
+) -> None:
+    with other.transaction():
+        other.execute("INSERT INTO job (name) VALUES ('b')")
+    one.execute("BEGIN")
+    one.execute("SAVEPOINT s")
+    if is_pipelined:
+        with one.pipeline():
+            one.execute("INSERT INTO job (name) VALUES ('c')")
+        query(one, "SELECT id FROM job WHERE name = 'c'")
+    else:
+        one.execute("INSERT INTO job (name) SELECT 'c' WHERE 'c' NOT IN (SELECT name FROM job)")
+    one.execute("ROLLBACK TO s")
+    key = one.execute("INSERT INTO job (name) VALUES ('d')").lastrowid
+    one.commit()
+    assert query(other, "SELECT id FROM job WHERE name = 'd'") == [(key,)]
