@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from dataclasses import replace
-from itertools import groupby
+from itertools import chain, groupby, repeat
 
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.foreign_keys import needs_keys_off
@@ -22,6 +22,8 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
     apply_settings,
+    depends_on_settings,
+    refuse_other_effect,
 )
 from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._engine.transaction.locks import in_turn
@@ -34,7 +36,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
-from pyrqlite._plan.unchecked_keys import key_checks
+from pyrqlite._plan.unchecked_keys import key_checks, may_skip_checks
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._sql import tree
@@ -99,7 +101,7 @@ def _open_begin(statements: Sequence[Statement]) -> int:
 def _apply(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[None]:
     """Take the settings among these statements, and send the others."""
     kept: list[Statement] = []
-    definitions: list[Statement] = []
+    settings: list[Set[str]] = []  # that hold for each of them
     in_transaction = False
     for statement in statements:
         if statement.verb in ("BEGIN", "COMMIT", "END"):
@@ -109,8 +111,8 @@ def _apply(session: Session, statements: Sequence[Statement], options: CallOptio
             if in_transaction and (value != "0" or session.state.foreign_keys):
                 continue  # as in SQLite
             if kept and not in_transaction and (yield from _switches_keys(session, kept, value)):
-                yield from _send(session, kept, options)
-                kept = []
+                yield from _send(session, kept, settings, options)
+                kept, settings = [], []
         if statement.kind is StatementKind.PRAGMA and (
             pragma_kind(statement) is PragmaKind.READ
             or (yield from accept_setting(session, statement, options))
@@ -118,11 +120,10 @@ def _apply(session: Session, statements: Sequence[Statement], options: CallOptio
             continue  # nobody sees its answer
         refuse(statement)
         unread, _ = drop_returning(statement, [])
-        kept.append((yield from apply_settings(session, unread, definitions)))
-        if isinstance(statement.tree, tree.CreateTrigger | tree.CreateView):
-            definitions.append(statement)
+        kept.append((yield from apply_settings(session, unread)))
+        settings.append(session.state.settings)
     if kept:
-        yield from _send(session, kept, options)
+        yield from _send(session, kept, settings, options)
 
 
 def _switches_keys(session: Session, earlier: Sequence[Statement], value: str) -> Flow[bool]:
@@ -133,14 +134,16 @@ def _switches_keys(session: Session, earlier: Sequence[Statement], value: str) -
     return (yield from needs_keys_off(session, earlier)) != (value == "0")
 
 
-def _send(session: Session, kept: Sequence[Statement], options: CallOptions) -> Flow[Outcome]:
+def _send(
+    session: Session, kept: Sequence[Statement], settings: Sequence[Set[str]], options: CallOptions
+) -> Flow[Outcome]:
     has_keys_off = yield from needs_keys_off(session, kept)
     options = replace(options, queue=False, wait=False, has_keys_off=has_keys_off)
     if has_keys_off and session.state.foreign_keys is None and not session.mode.like_sqlite3:
         # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
         tables = map(quote_text, filled_before_parents(kept))
         kept = [*kept, *(parse(check_keys(table)) for table in tables)]
-    flow = write_script(session, kept, options)
+    flow = write_script(session, kept, options, settings)
     flow = classify_script_error(session, kept, flow)
     only_reads = all(statement.kind is StatementKind.READ for statement in kept)
     try:
@@ -174,14 +177,19 @@ def _check_allowed(statements: Sequence[Statement]) -> None:
 
 
 def write_script(
-    session: Session, statements: Sequence[Statement], options: CallOptions
+    session: Session,
+    statements: Sequence[Statement],
+    options: CallOptions,
+    settings: Sequence[Set[str]] = (),
 ) -> Flow[Outcome]:
-    """Apply all statements of a script, or none if one fails."""
-    writes = any(each.kind is StatementKind.WRITE or each.verb == "DROP" for each in statements)
+    """Apply all statements of a script, or none if one fails. `settings` has the PRAGMAs that hold for each."""
+    needs_schema = any(map(depends_on_settings, statements, settings)) or any(
+        each.kind is StatementKind.WRITE or each.verb == "DROP" for each in statements
+    )
     while True:
-        stored = (yield from current_schema(session)) if writes else None
+        stored = (yield from current_schema(session)) if needs_schema else None
         try:
-            return (yield from _attempt(session, statements, options, stored))
+            return (yield from _attempt(session, statements, settings, options, stored))
         except OldSchemaError:
             session.database.expire_schema()
 
@@ -189,6 +197,7 @@ def write_script(
 def _attempt(
     session: Session,
     statements: Sequence[Statement],
+    settings: Sequence[Set[str]],
     options: CallOptions,
     known: Schema | None,
 ) -> Flow[Outcome]:
@@ -199,16 +208,28 @@ def _attempt(
     unchecked: set[str] = set()  # the tables in which the server may miss an orphan
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
+    may_skip_keys = not options.has_keys_off and may_skip_checks(known, statements)
 
-    for statement in statements:
-        if statement.kind is StatementKind.DEFINITION:
-            defined |= {name.folded for name in statement.tree.walk(tree.Name)}
-            schema = None
-        elif schema is None and may_insert_into(statement, defined):
-            # Its DEFAULTs are not in the cached schema.
+    for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
+        is_checked = depends_on_settings(statement, own)
+        # The cached schema lacks the DEFAULTs, triggers and foreign keys of that DDL.
+        if (
+            defined
+            and schema is None
+            and (
+                is_checked
+                or may_insert_into(statement, defined)
+                or (may_skip_keys and statement.kind is StatementKind.WRITE)
+            )
+        ):
             schema = known and (
                 yield from schema_after(session, items, has_keys_off=options.has_keys_off)
             )
+        if is_checked:
+            refuse_other_effect(statement, schema or known, own)
+        if statement.kind is StatementKind.DEFINITION:
+            defined |= {name.folded for name in statement.tree.walk(tree.Name)}
+            schema = None
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
             current = known

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Set
 from operator import call
 
 from pyrqlite._engine.read import read_plain
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, lock_timeout
-from pyrqlite._plan.settings import definition_with_like, recursive_trigger, with_created
+from pyrqlite._plan.settings import (
+    ddl_may_run_like,
+    definition_with_like,
+    names_read,
+    recursive_trigger,
+)
 from pyrqlite._sql import tree
 from pyrqlite._sql.like import with_case_sensitive_like
 from pyrqlite._sql.pragma import (
@@ -21,6 +26,7 @@ from pyrqlite._sql.pragma import (
     reads_own_setting,
     requested_setting,
 )
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
@@ -81,13 +87,8 @@ def _read_setting(session: Session, statement: Statement, options: CallOptions) 
     return (yield from read_plain(session, Query(current, current, ()), options))
 
 
-def apply_settings(
-    session: Session, statement: Statement, definitions: Sequence[Statement] = ()
-) -> Flow[Statement]:
-    """Return the statement as the settings of the connection want it, or raise the error that they lead to.
-
-    `definitions` create the triggers and views of its script so far, which the server has not seen yet.
-    """
+def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
+    """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
     settings = session.state.settings
     if "case_sensitive_like" in settings:
         statement = with_case_sensitive_like(statement)
@@ -104,8 +105,6 @@ def apply_settings(
         match statement.tree:
             case tree.AlterTable(table, "RENAME TO"):
                 yield from _refuse_repointing(session, table.name)
-    if statement.kind in (StatementKind.READ, StatementKind.WRITE):
-        yield from _refuse_other_effect(session, statement, definitions)
     return statement
 
 
@@ -119,22 +118,39 @@ def _refuse_repointing(session: Session, table: tree.Name) -> Flow[None]:
         )
 
 
-def _refuse_other_effect(
-    session: Session, statement: Statement, definitions: Sequence[Statement]
-) -> Flow[None]:
-    """Raise NotSupportedError if a setting would change what a trigger, view or constraint does for a statement."""
+def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
+    """Return whether these settings may change what the schema's objects do for a statement."""
+    if statement.kind is StatementKind.WRITE:
+        return "recursive_triggers" in settings or "case_sensitive_like" in settings
+    return "case_sensitive_like" in settings and (
+        statement.kind is StatementKind.READ or ddl_may_run_like(statement.tree)
+    )
+
+
+def check_settings(session: Session, statement: Statement) -> Flow[None]:
+    """Do as `refuse_other_effect`, with the settings and the schema of a connection."""
     settings, transaction = session.state.settings, session.transaction
-    recurses = "recursive_triggers" in settings and statement.kind is StatementKind.WRITE
-    minds_case = "case_sensitive_like" in settings
-    if not (recurses or minds_case):
+    if not depends_on_settings(statement, settings):
         return
     schema = yield from current_schema(session)
-    if schema is None:
-        return
-    if transaction is not None and transaction.history.changes_schema:
+    if schema is not None and transaction is not None and transaction.history.changes_schema:
         schema = yield from transaction.own_schema()
-    if definitions:
-        schema = with_created(schema, definitions)
+    elif (
+        schema is not None
+        and statement.kind is not StatementKind.WRITE
+        and not names_read(statement.tree) <= schema.tables.keys()
+    ):
+        # Only a write asserts its schema. This may read a view that another client has just made or changed.
+        session.database.schema_cache.doubt()
+        schema = yield from current_schema(session)
+    refuse_other_effect(statement, schema, settings)
+
+
+def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
+    """Raise NotSupportedError if a setting would change what a trigger, view or constraint does for a statement."""
+    if schema is None or not depends_on_settings(statement, settings):
+        return
+    recurses, minds_case = "recursive_triggers" in settings, "case_sensitive_like" in settings
     find: Callable[..., str | None] = schema.keep if statement.recurs else call
     if recurses and (name := find(recursive_trigger, statement, schema)):
         raise NotSupportedError(

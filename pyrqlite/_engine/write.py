@@ -25,6 +25,7 @@ from pyrqlite._engine.send_write import (
     send_write,
 )
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_repeatable
+from pyrqlite._engine.settings import refuse_other_effect
 from pyrqlite._engine.transaction import versions
 from pyrqlite._plan.access import (
     DEFINITION,
@@ -75,6 +76,8 @@ def write(
 
 def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:
     """Apply a write as the cached schema demands."""
+    if session.state.settings:  # this may be a newer schema than the one that was checked
+        refuse_other_effect(plan.statement, plan.schema, session.state.settings)
     # Once the table of reserved keys exists, inserts have to avoid those.
     expected = expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
     # Nobody would hear that the assertion of a queued write has failed.

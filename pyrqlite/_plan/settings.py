@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Iterator
 
 from pyrqlite._plan.cascades import (
     Change,
@@ -17,21 +16,8 @@ from pyrqlite._plan.cascades import (
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like import depends_on_case
-from pyrqlite._sql.schema import Schema, Trigger, View, reachable
+from pyrqlite._sql.schema import Schema, Trigger, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
-
-
-def with_created(schema: Schema, definitions: Iterable[Statement]) -> Schema:
-    """Return the schema with the triggers and views that these statements create."""
-    triggers, views = {**schema.triggers}, {**schema.views}
-    for statement in definitions:
-        match statement.tree:
-            case tree.CreateTrigger(name=own, table=table):
-                trigger = Trigger(own.name.text, table.name.text, statement.text)
-                triggers[table.name.folded] = [*triggers.get(table.name.folded, ()), trigger]
-            case tree.CreateView(name=own):
-                views[own.name.folded] = View(own.name.text, statement.text)
-    return replace(schema, triggers=triggers, views=views)
 
 
 def recursive_trigger(statement: Statement, schema: Schema) -> str | None:
@@ -57,16 +43,42 @@ def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:
-    """Return a view, trigger or table with a LIKE that the statement may run, and for which case matters."""
+    """Return a definition with a LIKE that the statement may run, and for which case matters."""
     used = [*_run_by_writes(statement, schema)]
+    if ddl_may_run_like(statement.tree):
+        used.append(("this statement", statement.tree))
 
-    def views_in(node: tree.Node) -> set[str]:
-        return {name.folded for name in node.walk(tree.Name)} & schema.views.keys()
+    def sources(name: str) -> set[str]:
+        return names_read(schema.views[name].definition) if name in schema.views else set()
 
-    named = views_in(statement.tree).union(*(views_in(node) for _, node in used))
-    views = reachable(named, lambda name: views_in(schema.views[name].definition))
-    used += [(schema.views[name].name, schema.views[name].definition) for name in views]
+    named = names_read(statement.tree).union(*(names_read(node) for _, node in used))
+    for name in reachable(named, sources):
+        if view := schema.views.get(name):
+            used.append((view.name, view.definition))
+        elif table := schema.tables.get(name):
+            computed = table.definition.walk(tree.Generated)
+            used += [(table.name, each) for each in computed if not each.is_stored]
     return next((name for name, node in used if depends_on_case(node)), None)
+
+
+def ddl_may_run_like(node: tree.Node) -> bool:
+    """Return whether it is DDL in which a LIKE may decide something about the rows that are there."""
+    if isinstance(node, tree.CreateIndex):
+        return node.is_unique and depends_on_case(node)
+    if isinstance(node, tree.AlterTable):
+        return depends_on_case(node)
+    return isinstance(node, tree.CreateTableAs)
+
+
+def names_read(node: tree.Node) -> set[str]:
+    """Return the folded names of the tables and views that some SQL may read."""
+    if isinstance(node, tree.Unknown):
+        return {name.folded for name in node.names}
+    return {
+        each.name.name.folded
+        for each in node.walk(tree.Node)
+        if isinstance(each, tree.Table | tree.Target)
+    }
 
 
 def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.Node]]:
@@ -75,6 +87,9 @@ def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, 
         table = schema.tables.get(change.table)
         if table is not None and change.event != "DELETE":
             yield table.name, table.definition
+            for index in table.indexes:
+                if index.unique and index.definition is not None:
+                    yield index.name, index.definition
 
 
 def _all_changes(statement: Statement, schema: Schema) -> list[Change]:

@@ -14,7 +14,7 @@ from pyrqlite._protocol.without_foreign_keys import check_key_now, check_keys_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import Statement, StatementKind
 
 
 def unchecked_tables(statement: Statement, schema: Schema | None) -> frozenset[str]:
@@ -30,6 +30,18 @@ def unchecked_tables(statement: Statement, schema: Schema | None) -> frozenset[s
         for trigger in fired_by(schema, change)
     ]
     return frozenset(name for body in bodies for name in _unchecked_in(schema, *body))
+
+
+def may_skip_checks(schema: Schema | None, statements: Iterable[Statement]) -> bool:
+    """Return whether a write may have unchecked tables, in this schema or after the DDL among these statements."""
+    if schema is None or not schema.enforces_foreign_keys:
+        return False
+    definitions = (each.tree for each in statements if each.kind is StatementKind.DEFINITION)
+    return schema.keep(_sets_null, schema) or any(
+        "SET NULL" in (key.on_delete, key.on_update)
+        for node in definitions
+        for key in node.walk(tree.ForeignKey)
+    )
 
 
 def key_checks(tables: Set[str], statements: Iterable[Statement] = ()) -> list[str]:

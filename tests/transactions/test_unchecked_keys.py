@@ -122,3 +122,24 @@ def test_a_deferred_key_may_wait_for_its_parent(enforcing: str) -> None:
         connection.execute("REPLACE INTO post VALUES ('c', NULL, NULL)")
         connection.commit()
         assert connection.execute("SELECT count(*) FROM post").fetchall() == [(3,)]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "ALTER TABLE part ADD COLUMN whole REFERENCES part ON DELETE SET NULL; "
+        "UPDATE OR REPLACE part SET name = 'b', whole = 9",
+        "CREATE TABLE box (part REFERENCES part ON DELETE SET NULL); CREATE TRIGGER sorted AFTER DELETE ON inbox "
+        "BEGIN DELETE FROM part WHERE id = old.n; INSERT INTO box VALUES (old.n); END; DELETE FROM inbox",
+    ],
+)
+def test_the_same_after_the_definitions_of_a_script(enforcing: str, script: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+        connection.executescript(
+            "CREATE TABLE part (id INTEGER PRIMARY KEY, name UNIQUE); INSERT INTO part VALUES (1, 'a'); "
+            "CREATE TABLE inbox (n); INSERT INTO inbox VALUES (9)"
+        )
+        # A later SQLite on the server finds the orphan itself.
+        with pytest.raises(IntegrityError, match="FOREIGN KEY"):
+            connection.executescript(script)
+        assert connection.execute("PRAGMA foreign_key_check").fetchall() == []

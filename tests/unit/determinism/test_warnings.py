@@ -122,6 +122,21 @@ def test_causes(sql: str, keys: list[tuple[str, ...]]) -> None:
     assert causes(sql) == keys
 
 
+def test_triggers_are_followed_as_sqlite_fires_them() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute("""
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE parent (id INTEGER PRIMARY KEY, name UNIQUE ON CONFLICT REPLACE);
+        CREATE TABLE child (parent REFERENCES parent ON DELETE CASCADE, a, b);
+        CREATE TRIGGER gone AFTER DELETE ON child BEGIN UPDATE child SET b = random(); END;
+        CREATE TRIGGER moved AFTER UPDATE OF a ON child BEGIN UPDATE child SET b = random(); END;
+    """)
+    schema = schema_of(database)
+    [cause] = write_causes(parse("INSERT INTO parent VALUES (1, 'a')"), schema)
+    assert cause.key == ("trigger", "gone")
+    assert not write_causes(parse("UPDATE child SET b = 1"), schema)
+
+
 def test_messages_say_what_to_do() -> None:
     [cause] = write_causes(parse("UPDATE watched SET a = 1"), SCHEMA)
     assert "bind" in cause.message

@@ -1,0 +1,96 @@
+"""A PRAGMA that the server lacks is followed or refused, whoever has made the schema and whenever."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from pyrqlite import Connection, NotSupportedError
+from tests.plain_http import PlainClient
+from tests.servers import RunningServer
+from tests.transactions.clients import query
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+
+LOGGED = "CREATE TRIGGER logged AFTER DELETE ON t BEGIN INSERT INTO plain VALUES (old.id, 0); END"
+REPLACE = "REPLACE INTO t VALUES (1, 0, 'new')"
+
+
+@pytest.fixture
+def connection(other: Connection) -> Connection:
+    other.executescript(
+        "INSERT INTO t VALUES (1, 0, 'Ann'), (2, 0, 'ann'); "
+        "PRAGMA recursive_triggers = ON; PRAGMA case_sensitive_like = ON"
+    )
+    return other
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE c (v CHECK (v LIKE 'a%')); INSERT INTO c VALUES ('Ann')",
+        "CREATE TABLE c (v UNIQUE); CREATE TRIGGER gone AFTER DELETE ON c BEGIN DELETE FROM t; END; "
+        "REPLACE INTO c VALUES (1), (1)",
+        f"{LOGGED}; {REPLACE}; PRAGMA recursive_triggers = OFF",
+        "CREATE VIEW v AS SELECT * FROM t WHERE b LIKE 'a%'; CREATE TABLE c AS SELECT * FROM v",
+    ],
+)
+def test_a_script_meets_its_own_definitions(connection: Connection, script: str) -> None:
+    with pytest.raises(NotSupportedError, match="= OFF"):
+        connection.executescript(script)
+    assert query(connection, "SELECT b FROM t ORDER BY id") == [("Ann",), ("ann",)]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("DROP TRIGGER logged", LOGGED),
+        ("PRAGMA recursive_triggers = 0", "PRAGMA recursive_triggers = 1"),
+    ],
+)
+def test_a_script_may_step_aside(connection: Connection, before: str, after: str) -> None:
+    connection.execute(LOGGED)
+    connection.executescript(f"{before}; {REPLACE}; {after}")
+    assert query(connection, "SELECT b FROM t WHERE id = 1") == [("new",)]
+
+
+@pytest.mark.parametrize(
+    ("definition", "sql"),
+    [
+        ("", "CREATE TABLE c AS SELECT * FROM t WHERE b LIKE 'a%'"),
+        ("", "ALTER TABLE t ADD COLUMN c CHECK (b LIKE 'a%')"),
+        ("", "CREATE UNIQUE INDEX i ON t (lower(b)) WHERE b LIKE 'a%'"),
+        (
+            "CREATE UNIQUE INDEX i ON t (lower(b)) WHERE b LIKE 'b%'",
+            "INSERT OR IGNORE INTO t (b) VALUES ('bob'), ('Bob')",
+        ),
+        ("ALTER TABLE t ADD COLUMN c AS (b LIKE 'a%')", "SELECT c FROM t"),
+    ],
+)
+def test_like_outside_of_views_and_triggers(
+    connection: Connection, one: Connection, definition: str, sql: str
+) -> None:
+    one.executescript(definition)
+    with pytest.raises(NotSupportedError, match="case_sensitive_like = OFF"):
+        connection.execute(sql)
+
+
+def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
+    connection.execute("CREATE VIEW b AS SELECT * FROM u WHERE name LIKE 'a%'")
+    assert query(connection, "SELECT b FROM t WHERE b LIKE 'a%'") == [("ann",)]
+
+
+@pytest.mark.parametrize(
+    ("definition", "sql"),
+    [(LOGGED, REPLACE), ("CREATE VIEW v AS SELECT b FROM t WHERE b LIKE 'a%'", "SELECT b FROM v")],
+)
+def test_another_program_has_just_defined_it(
+    connection: Connection, server: RunningServer, definition: str, sql: str
+) -> None:
+    connection.execute("UPDATE t SET a = 1")  # the schema is cached now
+    with PlainClient(server.url) as shell:
+        shell.send("POST", "/db/execute", json.dumps([definition]).encode())
+    with pytest.raises(NotSupportedError, match="= OFF"):
+        connection.execute(sql)
