@@ -37,6 +37,33 @@ def run(shell: PlainClient, sql: str) -> None:
     assert "error" not in shell.send("POST", "/db/execute", json.dumps([sql]).encode()).text
 
 
+@pytest.mark.parametrize(
+    ("definition", "read"),
+    [
+        ("CREATE TRIGGER copied AFTER DELETE ON t BEGIN DELETE FROM plain; END", "plain"),
+        ("CREATE TABLE c (t REFERENCES t ON DELETE CASCADE); INSERT INTO c VALUES (1)", "c"),
+    ],
+    ids=["trigger", "cascade"],
+)
+def test_a_block_does_not_miss_what_its_write_does_by_a_new_schema(
+    enforcing: str, definition: str, read: str
+) -> None:
+    with closing(pyrqlite.connect(enforcing)) as one, PlainClient(enforcing) as shell:
+        one.executescript("CREATE TABLE t (id INTEGER PRIMARY KEY); CREATE TABLE plain (x)")
+        with one:  # the schema is cached after this
+            one.execute("INSERT INTO t VALUES (1)")
+            one.execute("INSERT INTO plain VALUES (1)")
+        run(shell, definition)
+        seen = []
+
+        def delete_and_look(connection: Connection) -> None:
+            connection.execute("DELETE FROM t WHERE id = 1")
+            seen.append(query(connection, f"SELECT * FROM {read}"))
+
+        run_transaction(one, delete_and_look)
+        assert seen == [[]]
+
+
 @pytest.mark.parametrize("is_dry_run", [False, True])
 def test_a_block_does_not_see_its_own_row_with_two_widths(
     one: Connection, shell: PlainClient, request: pytest.FixtureRequest, is_dry_run: bool

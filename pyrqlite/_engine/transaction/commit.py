@@ -54,7 +54,7 @@ _TOO_BUSY = (
     "other clients change what this transaction has read faster than it can be validated: run the transaction "
     "again, or lock what it reads"
 )
-_OTHER_SCHEMA = (
+OTHER_SCHEMA = (
     "another client has changed the schema of what this transaction uses: run the transaction again"
 )
 
@@ -249,7 +249,7 @@ def make_consistent(session: Session, history: History) -> Flow[None]:
             if schema is None or not (
                 history.fits_workspace(schema) and history.schemas.writes_hold_for(schema)
             ):
-                raise SerializationError(_OTHER_SCHEMA)
+                raise SerializationError(OTHER_SCHEMA)
         due = [each for each in history.observations if each.is_repeatable]
         yield from repeat(session, history, due)
         history.schemas.note_one_version()
@@ -303,4 +303,4 @@ def _validate_plans(session: Session, history: History) -> Flow[None]:
     if schema is None or not history.means_same_in(
         schema, session.database.schema_cache.time_of(schema)
     ):
-        raise SerializationError(_OTHER_SCHEMA)
+        raise SerializationError(OTHER_SCHEMA)

@@ -10,6 +10,7 @@ from pyrqlite._engine.schema import (
     has_changed,
 )
 from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.transaction.commit import OTHER_SCHEMA
 from pyrqlite._engine.transaction.keys import refuse_sequence_read
 from pyrqlite._engine.transaction.lock_queue import WHOLE_DATABASE
 from pyrqlite._engine.transaction.read import read_in, read_plain_in
@@ -55,7 +56,7 @@ def execute_in(
             and transaction.status is Status.ACTIVE
             and transaction.shows_one_state()
         ):
-            yield from _check_one_state(transaction)
+            yield from _check_one_state(session, transaction)
         raise
     except _HARMLESS:
         raise
@@ -66,12 +67,20 @@ def execute_in(
             transaction.fail(OperationalError("a write was interrupted: roll back"))
         raise
     if transaction.shows_one_state():
-        yield from _check_one_state(transaction)
+        yield from _check_one_state(session, transaction)
     return outcome
 
 
-def _check_one_state(transaction: Transaction) -> Flow[None]:
-    if transaction.history.read_set.doubted:
+def _check_one_state(session: Session, transaction: Transaction) -> Flow[None]:
+    history = transaction.history
+    if history.writes and not history.changes_schema:
+        # A request may have shown that the schema is old. A new trigger or cascade would change what was just read.
+        schema = yield from current_schema(session)
+        if schema is not None and not history.writes_mean_same_in(schema):
+            error = SerializationError(OTHER_SCHEMA)
+            yield from transaction.abort(error)
+            raise error
+    if history.read_set.doubted:
         yield from transaction.abort_on_conflict(transaction.check_premises())
     yield from transaction.check_consistent()
 

@@ -495,6 +495,15 @@ class History:
             and self.schemas.writes_hold_for(schema)
         )
 
+    def writes_mean_same_in(self, schema: Schema) -> bool:
+        """Return whether the writes change the same regions by this schema. It compares them once for each."""
+        if self.schemas.is_compared(schema):
+            return True
+        if any(each.find_access(schema) != each.access for each in self.writes):
+            return False
+        self.schemas.note_compared(schema)
+        return True
+
     def fits_workspace(self, schema: Schema) -> bool:
         """Return whether the results of the workspace hold by another schema.
 

@@ -22,6 +22,8 @@ class UsedSchemas:
         self.is_mixed = False
         # The schemas that writes were planned with, each with the names that these rest on.
         self._of_writes: dict[Schema, set[str]] = {}
+        # The last one by which all writes meant the same.
+        self._compared: Schema | None = None
         # SQLite's `schema_version` at the last request, and whether it has changed since all reads were compared.
         self._version: int | None = None
         self.spans_versions = False
@@ -61,6 +63,14 @@ class UsedSchemas:
     def writes_hold_for(self, schema: Schema) -> bool:
         """Return whether a schema has the definitions that the writes were planned with."""
         return all(schema.defines_as(old, names) for old, names in self._of_writes.items())
+
+    def is_compared(self, schema: Schema) -> bool:
+        """Return whether all writes were planned with this schema, or compared with it."""
+        return schema is self._compared or all(each is schema for each in self._of_writes)
+
+    def note_compared(self, schema: Schema) -> None:
+        """Note that all writes mean the same by this schema."""
+        self._compared = schema
 
     def note_version(self, clock: Result) -> None:
         """Take the result of CLOCK. It is the only trace of DDL by a program without the driver."""
