@@ -65,6 +65,7 @@ class _Connection:
         self.close = connection.close
         self.parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
+        self._due = 0.0  # by `monotonic`: no time-out of the driver comes before this
         self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
         self._header_lines = options.header_lines
         self._poll = select.poll() if hasattr(select, "poll") else None
@@ -86,12 +87,14 @@ class _Connection:
         self._set_timeout(pause)
         self._write(request)
         if request.is_cancelled is not None:
+            self._expect_timeout(timeout)
             is_ready = partial(_unless_cancelled, self.is_readable, request.is_cancelled)
             wait_watched(is_ready, 0.0, timeout, watch or (lambda: True))
         return read_response(partial(self._read, request), self.parser)
 
     def _read(self, request: Request) -> bytes:
         while True:
+            self._expect_timeout(self._timeout)
             try:
                 return self.sock.recv(PIECE)
             except TimeoutError as error:
@@ -101,21 +104,33 @@ class _Connection:
         self, is_ready: Callable[[float], bool], request: Request, error: TimeoutError
     ) -> None:
         """Go on waiting after the socket's time-out, for as long as the request's watch agrees."""
-        if request.watch is None or not is_timeout(error):
+        if request.watch is None or not is_timeout(error) or self.is_foreign(error):
             raise error
-        wait_watched(is_ready, self._timeout or 0.0, request.timeout, request.watch)
+        waited = self._timeout or 0.0
+        self._expect_timeout(request.timeout and request.timeout - waited)
+        wait_watched(is_ready, waited, request.timeout, request.watch)
+
+    def _expect_timeout(self, seconds: float | None) -> None:
+        # Coarse clocks may end a wait a little early.
+        self._due = math.inf if seconds is None else time.monotonic() + seconds * 0.9 - 0.02
+
+    def is_foreign(self, error: BaseException) -> bool:
+        """Return whether a TimeoutError has come too early to be the driver's. A signal handler has raised it."""
+        return is_timeout(error) and time.monotonic() < self._due
 
     def _write(self, request: Request) -> None:
         body = request.body or b""
         head = f"{request.method} {request.target}{self._host}{len(body)}\r\n{self._header_lines(request)}\r\n"
         data = head.encode("latin-1") + body
         # If a node refuses a request, it answers before it has read all of it. Then the response counts.
+        self._expect_timeout(self._timeout)
         with _refused_early:
             if len(data) < _SMALL:
                 self.sock.sendall(data)
                 return
             unsent = memoryview(data)
             while unsent:
+                self._expect_timeout(self._timeout)
                 try:
                     unsent = unsent[self.sock.send(unsent[:_SENT_AT_ONCE]) :]
                 except TimeoutError as error:
@@ -172,6 +187,8 @@ class Urllib3Transport:
             answer = connection.send(request)
         except (OSError, HTTPError, InvalidResponse, NodeUnresponsive) as error:
             connection.reset()
+            if connection.is_foreign(error):
+                raise
             # What has happened to one socket has often happened to all.
             while not request.has_own_socket and (other := self._take_idle(node)):
                 other.close()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import socket
 import sys
+import threading
 from contextlib import closing, suppress
 from linecache import getline
 from traceback import format_exception
@@ -15,6 +17,7 @@ import pytest
 import pyrqlite
 from pyrqlite._engine.transaction.commit import Commit
 from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from tests.servers import RunningServer
 
 
@@ -45,6 +48,40 @@ def test_no_write_is_seen_but_not_committed(error: type[BaseException]) -> None:
             connection.execute("INSERT INTO t VALUES ('a')")
         with pytest.raises(pyrqlite.OperationalError, match="interrupted"):
             connection.execute("SELECT * FROM t")
+
+
+@pytest.mark.parametrize("verb", ["SAVEPOINT", "RELEASE", "ROLLBACK TO"])
+def test_the_workspace_does_not_miss_a_savepoint(verb: str) -> None:
+    method = verb.lower().replace(" ", "_")
+    with closing(pyrqlite.connect(":memory:")) as connection:
+        connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
+        connection.execute("SAVEPOINT s")
+        connection.execute("INSERT INTO t VALUES ('a')")
+        interrupt = mock.patch.object(Workspace, method, side_effect=TimeLimitError)
+        with interrupt, pytest.raises(TimeLimitError):
+            connection.execute(f"{verb} s")
+        with pytest.raises(pyrqlite.OperationalError, match="interrupted"):
+            connection.execute("SELECT * FROM t")
+
+
+def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningServer) -> None:
+    due = [alarm := TimeoutError("timed out")]
+    recv, own = socket.socket.recv, threading.get_ident()
+
+    def ring(sock: socket.socket, *arguments: int) -> bytes:
+        if due and threading.get_ident() == own:  # the embedded server has sockets too
+            raise due.pop()
+        return recv(sock, *arguments)
+
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.execute("SELECT 1")
+        with (
+            mock.patch.object(socket.socket, "recv", ring),
+            pytest.raises(TimeoutError) as raised,
+        ):
+            connection.execute("SELECT 2")
+        assert raised.value is alarm
+        assert connection.execute("SELECT 3").fetchall() == [(3,)]
 
 
 def commit_until_new_line(connection: pyrqlite.Connection, seen: set[tuple[str, int]]) -> Any:

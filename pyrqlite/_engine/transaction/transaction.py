@@ -10,8 +10,8 @@ A rollback leads from any status to ENDED.
 from __future__ import annotations
 
 import enum
-from collections.abc import Sequence, Set
-from contextlib import suppress
+from collections.abc import Iterator, Sequence, Set
+from contextlib import contextmanager, suppress
 from typing import TypeVar
 
 from pyrqlite._engine.dry_run import DryRun, dry_run
@@ -279,20 +279,34 @@ class Transaction:
 
     def savepoint(self, name: str) -> None:
         """Set a savepoint."""
-        self.history.savepoint(name)
+        with self._failing_if_interrupted():
+            self.history.savepoint(name)
 
     def release(self, name: str) -> Flow[None]:
         """Remove a savepoint and those after it. If it has begun the transaction, commit."""
-        self.history.release(name)
+        with self._failing_if_interrupted():
+            self.history.release(name)
         if self._ends_with_release and not self.history.savepoints:
             yield from self.commit()
 
     def rollback_to(self, name: str) -> None:
         """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
-        self.history.rollback_to(name)
-        self.schema = self._earlier_schema = None
-        if (ddl := self.history.last_ddl) is not None:
-            self.schema = ddl.schema_after
+        with self._failing_if_interrupted():
+            self.history.rollback_to(name)
+            self.schema = self._earlier_schema = None
+            if (ddl := self.history.last_ddl) is not None:
+                self.schema = ddl.schema_after
+
+    @contextmanager
+    def _failing_if_interrupted(self) -> Iterator[None]:
+        """Fail after an error of a signal handler: the history may have followed, and the workspace not."""
+        try:
+            yield
+        except Error:
+            raise
+        except BaseException:
+            self.fail(OperationalError("a statement about a savepoint was interrupted: roll back"))
+            raise
 
     # Statements
 
