@@ -60,6 +60,25 @@ def test_only_another_result_is_a_conflict(
     assert query(other, "SELECT x FROM plain") == [("REINDEX",)]
 
 
+@pytest.mark.parametrize("has_written", [False, True])
+def test_a_check_of_foreign_keys_is_validated(
+    one: Connection, other: Connection, has_written: bool
+) -> None:
+    other.executescript("PRAGMA foreign_keys = OFF; CREATE TABLE child (t REFERENCES t)")
+
+    def check_beside(change: str) -> None:
+        if has_written:
+            one.execute("INSERT INTO u (n) VALUES (1)")
+        assert query(one, "PRAGMA foreign_key_check") == []
+        one.execute("INSERT INTO plain VALUES ('no orphans', 1)")
+        other.execute(change)
+        one.commit()
+
+    check_beside("INSERT INTO child VALUES (NULL)")
+    with pytest.raises(SerializationError, match="foreign_key_check"):
+        check_beside("INSERT INTO child VALUES (99)")
+
+
 def test_a_check_of_all_tables_does_not_slow_the_commit(one: Connection, other: Connection) -> None:
     """Django ends each migration with it, while the application writes."""
     one.execute("CREATE TABLE own (x)")

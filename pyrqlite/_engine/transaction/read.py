@@ -29,16 +29,16 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     fetched_rows,
     send_as_one,
 )
-from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess
+from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, FindAccess
 from pyrqlite._plan.packed_read import SpooledRows, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._protocol.spool import SpooledItem
-from pyrqlite._sql.pragma import sees_writes, shows_schema
+from pyrqlite._sql.pragma import pragma_name, sees_writes, shows_schema
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError
 
@@ -320,11 +320,8 @@ def read_plain_in(
     """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
     statement = prepared.statement
     query = Query(prepared.original, statement, prepared.values)
-    # Checks such as foreign_key_check read all tables: to validate them, a migration would stop all writers.
-    is_observed = transaction.history.isolation is Isolation.SERIALIZABLE and shows_schema(
-        statement
-    )
-    snapshot = Snapshot([versions.CLOCK] if is_observed else ())
+    access = _access_of_plain(transaction, statement)
+    snapshot = Snapshot(() if access is None else [versions.CLOCK])
     is_changed = transaction.history.changes_schema or bool(
         transaction.history.writes and sees_writes(statement)
     )
@@ -339,11 +336,22 @@ def read_plain_in(
         outcome = yield from _read_stored(
             session, transaction, read_plain, query, options, snapshot
         )
-    if is_observed:
+    if access is not None:
         transaction.history.add_read(
-            _answer_in(session, transaction, prepared, lambda _: ONLY_SCHEMA, snapshot, is_changed)
+            _answer_in(session, transaction, prepared, lambda _: access, snapshot, is_changed)
         )
     return outcome
+
+
+def _access_of_plain(transaction: Transaction, statement: Statement) -> Access | None:
+    """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
+    if transaction.history.isolation is not Isolation.SERIALIZABLE:
+        return None
+    if shows_schema(statement):
+        return ONLY_SCHEMA
+    # It reads all tables. Django ends each migration with it, and to validate that would stop all writers.
+    is_migration = transaction.migration is not None or transaction.history.changes_schema
+    return UNKNOWN if pragma_name(statement) == "foreign_key_check" and not is_migration else None
 
 
 def _answer_in(
