@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -229,10 +230,9 @@ class TestOthersWhoWait:
     @pytest.fixture
     def made(self, without_workspace: None) -> Session:
         schema = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
-        found = session(schema)
+        found = session(replace(schema, version=SCHEMA.version))  # that of the canned answers
         Transaction.begin(found)
         do(found, UPDATE, TRIED)
-        found.database.schema_cache.put(schema)  # the canned answer had another version
         return found
 
     def test_in_another_process(self, made: Session) -> None:
@@ -246,6 +246,9 @@ class TestOthersWhoWait:
         Transaction.begin(made)
         select = "SELECT a FROM t WHERE id = 2 FOR UPDATE"
         rows = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(VERSIONS))
+        cache = made.database.schema_cache
+        assert cache.schema is not None
+        cache.put(replace(cache.schema, version=rows.schema().version))
         nodes = do(made, select, NOBODY_FIRST, rows)
         assert "t:2" in nodes.sent[0].statements[0]
         assert not made.contended_names
