@@ -122,9 +122,10 @@ class Model:
     def _forget_reused_key(self, difference: Difference) -> bool:
         """Forget undone steps that SQLite cannot repeat, since another row has their automatic key now."""
         for events in self._undone:
-            for step, _ in events:
-                taken = step.keys and f"UNIQUE constraint failed: {step.keys.table}.id'"
-                if taken and difference.detail.startswith(str(step)) and taken in difference.detail:
+            for step, told in events:
+                if difference.detail.startswith(str(step)) and self._is_reused(
+                    step, told, difference
+                ):
                     self.counts["reused keys"] += 1
                     self._undone.remove(events)
                     # A query may have shown that key as last_insert_rowid().
@@ -134,6 +135,17 @@ class Model:
                     self._forget(events + shown)
                     return True
         return False
+
+    def _is_reused(self, step: Step, told: Outcome, difference: Difference) -> bool:
+        if step.keys is None:
+            return False
+        table = step.keys.table
+        # An INSERT that resolves conflicts has no error: it skips the other row, or changes it.
+        added = {*keys_in(self.states[-1], table)} - {*keys_in(self.states[self._first], table)}
+        return (
+            f"UNIQUE constraint failed: {table}.id'" in difference.detail
+            or not added.isdisjoint(told.keys)
+        )
 
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]

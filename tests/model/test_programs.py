@@ -191,3 +191,20 @@ def test_the_next_key_of_a_dry_run_fits_the_earlier_results(checker: Checker) ->
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)", "CREATE TABLE other (n)")
     assert checker.difference(Program(setup, steps, ("sqlite3", "autocommit"), fk=False)) is None
+
+
+@pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE"])
+def test_another_client_may_get_the_key_of_an_undone_row(checker: Checker, verb: str) -> None:
+    def insert(client: int, tag: int) -> Step:
+        keys = NewKeys("t", (tag,), f"{verb} INTO t VALUES (new_key(0), {tag})")
+        return Step(client, "execute", f"{verb} INTO t (tag) VALUES ({tag})", (), keys)
+
+    steps = (
+        *(Step(0, "begin"), Step(0, "execute", "SAVEPOINT s"), insert(0, 1)),
+        *(Step(0, "execute", "ROLLBACK TO s"), Step(0, "execute", "INSERT INTO u VALUES (1)")),
+        *(insert(1, 3), Step(1, "commit"), Step(0, "commit")),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)", "CREATE TABLE u (n)")
+    counts: Counter[str] = Counter()
+    assert checker.difference(Program(setup, steps, ("sqlite3", "serializable")), counts) is None
+    assert counts["reused keys"] == 1, counts
