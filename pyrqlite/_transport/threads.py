@@ -65,7 +65,8 @@ class _Connection:
         self.close = connection.close
         self.parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
-        self._due = 0.0  # by `monotonic`: no time-out of the driver comes before this
+        # By `perf_counter`: when the wait began, and the earliest moment for the driver's own time-out.
+        self._began = self._due = 0.0
         self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
         self._header_lines = options.header_lines
         self._poll = select.poll() if hasattr(select, "poll") else None
@@ -111,12 +112,14 @@ class _Connection:
         wait_watched(is_ready, waited, request.timeout, request.watch)
 
     def _expect_timeout(self, seconds: float | None) -> None:
-        # Coarse clocks may end a wait a little early.
-        self._due = math.inf if seconds is None else time.monotonic() + seconds * 0.9 - 0.02
+        self._began = time.perf_counter()
+        # Coarse timers may end a wait a little early.
+        self._due = math.inf if seconds is None else self._began + seconds * 0.9 - 0.02
 
     def is_foreign(self, error: BaseException) -> bool:
         """Return whether a TimeoutError has come too early to be the driver's. A signal handler has raised it."""
-        return is_timeout(error) and time.monotonic() < self._due
+        # If the tests of a program have frozen the clock, it tells nothing.
+        return is_timeout(error) and self._began < time.perf_counter() < self._due
 
     def _write(self, request: Request) -> None:
         body = request.body or b""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import sys
 import threading
+import time
 from contextlib import closing, suppress
 from linecache import getline
 from traceback import format_exception
@@ -82,6 +83,26 @@ def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningSe
             connection.execute("SELECT 2")
         assert raised.value is alarm
         assert connection.execute("SELECT 3").fetchall() == [(3,)]
+
+
+def test_the_same_with_a_frozen_clock(server: RunningServer) -> None:
+    """Tests of applications stop the clocks. The time-out of the socket must not look early then."""
+    due = [TimeoutError("timed out")]
+    recv, own = socket.socket.recv, threading.get_ident()
+
+    def time_out(sock: socket.socket, *arguments: int) -> bytes:
+        if due and threading.get_ident() == own:
+            raise due.pop()
+        return recv(sock, *arguments)
+
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.execute("SELECT 1")
+        with (
+            mock.patch.object(socket.socket, "recv", time_out),
+            mock.patch("time.monotonic", return_value=time.monotonic()),
+            mock.patch("time.perf_counter", return_value=time.perf_counter()),
+        ):
+            assert connection.execute("SELECT 2").fetchall() == [(2,)]
 
 
 def commit_until_new_line(connection: pyrqlite.Connection, seen: set[tuple[str, int]]) -> Any:
