@@ -36,7 +36,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
-from pyrqlite._plan.unchecked_keys import key_checks, may_skip_checks
+from pyrqlite._plan.unchecked_keys import key_checks, may_change_checks, may_skip_checks
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._sql import tree
@@ -209,6 +209,8 @@ def _attempt(
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
     may_skip_keys = not options.has_keys_off and may_skip_checks(known, statements)
+    # The last schema that was seen, until DDL changes its triggers or foreign keys.
+    for_keys = known
 
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
         is_checked = depends_on_settings(statement, own)
@@ -219,10 +221,10 @@ def _attempt(
             and (
                 is_checked
                 or may_insert_into(statement, defined)
-                or (may_skip_keys and statement.kind is StatementKind.WRITE)
+                or (may_skip_keys and for_keys is None and statement.kind is StatementKind.WRITE)
             )
         ):
-            schema = known and (
+            schema = for_keys = known and (
                 yield from schema_after(session, items, has_keys_off=options.has_keys_off)
             )
         if is_checked:
@@ -230,6 +232,7 @@ def _attempt(
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
+            for_keys = None if may_change_checks(statement) else for_keys
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
             current = known
@@ -240,8 +243,8 @@ def _attempt(
         cached = session.database.schema_cache.schema
         state.add(planned, cached, is_current=schema is not None or not defined)
         items.append(item(prepared.statement.text, prepared.values))
-        if isinstance(planned, WritePlan) and not options.has_keys_off:
-            unchecked |= planned.unchecked_tables
+        if may_skip_keys and statement.kind is StatementKind.WRITE:
+            unchecked |= WritePlan.of(statement, for_keys).unchecked_tables
     if not items:
         return Outcome()
     items += key_checks(unchecked, statements)

@@ -44,6 +44,18 @@ def may_skip_checks(schema: Schema | None, statements: Iterable[Statement]) -> b
     )
 
 
+def may_change_checks(definition: Statement) -> bool:
+    """Return whether later writes may have other unchecked tables after this DDL."""
+    match definition.tree:
+        case (
+            tree.CreateTrigger()
+            | tree.Unknown()
+            | tree.AlterTable(_, "RENAME TO" | "RENAME COLUMN")
+        ):
+            return True
+    return definition.tree.has(tree.ForeignKey)
+
+
 def key_checks(tables: Set[str], statements: Iterable[Statement] = ()) -> list[str]:
     """Return what ends a request with unchecked tables. Its other `statements` may drop or rename them."""
     if not tables:

@@ -9,6 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
+from tests.transactions.clients import counting
 
 SCHEMA = """
 CREATE TABLE Staff (id TEXT PRIMARY KEY, boss TEXT REFERENCES staff ON DELETE SET NULL);
@@ -129,6 +130,8 @@ def test_a_deferred_key_may_wait_for_its_parent(enforcing: str) -> None:
     [
         "ALTER TABLE part ADD COLUMN whole REFERENCES part ON DELETE SET NULL; "
         "UPDATE OR REPLACE part SET name = 'b', whole = 9",
+        "ALTER TABLE part ADD COLUMN whole REFERENCES part ON DELETE SET NULL; DELETE FROM inbox; "
+        "CREATE INDEX i ON inbox (n); UPDATE OR REPLACE part SET name = 'b', whole = 9",
         "CREATE TABLE box (part REFERENCES part ON DELETE SET NULL); CREATE TRIGGER sorted AFTER DELETE ON inbox "
         "BEGIN DELETE FROM part WHERE id = old.n; INSERT INTO box VALUES (old.n); END; DELETE FROM inbox",
     ],
@@ -143,3 +146,14 @@ def test_the_same_after_the_definitions_of_a_script(enforcing: str, script: str)
         with pytest.raises(IntegrityError, match="FOREIGN KEY"):
             connection.executescript(script)
         assert connection.execute("PRAGMA foreign_key_check").fetchall() == []
+
+
+def test_other_definitions_cost_a_script_no_dry_run(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+        connection.executescript(
+            "CREATE TABLE part (id INTEGER PRIMARY KEY, whole REFERENCES part ON DELETE SET NULL)"
+        )
+        sent = counting(connection)
+        steps = (f"ALTER TABLE part ADD COLUMN c{n}; UPDATE part SET c{n} = 1" for n in range(5))
+        connection.executescript(";".join(steps))
+        assert sent.paths == ["/db/query", "/db/execute"]
