@@ -139,6 +139,20 @@ def plan_access(statement: Statement, schema: Schema | None) -> AccessPlan:
     return AccessPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
 
 
+def access_of_key_check(pragma: tree.Pragma, schema: Schema | None) -> Access:
+    """Return the access of PRAGMA foreign_key_check: the tables that it checks, and their parents."""
+    if schema is None:
+        return UNKNOWN
+    tables = frozenset(
+        name
+        for child, table in schema.tables.items()
+        if pragma.argument is None or fold(pragma.argument) == child
+        for key in table.foreign_keys
+        for name in (child, key.parent)
+    )
+    return Access(frozenset(map(Region.whole_table, tables)), _NOTHING, tables, _NOTHING)
+
+
 def _access_of_definition(node: tree.Node) -> Access:
     match node:
         case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):

@@ -79,6 +79,22 @@ def test_a_check_of_foreign_keys_is_validated(
         check_beside("INSERT INTO child VALUES (99)")
 
 
+@pytest.mark.parametrize(
+    ("check", "change"),
+    [("", "INSERT INTO u (n) VALUES (1)"), ("(child)", "INSERT INTO cousin VALUES (NULL)")],
+)
+def test_a_check_of_foreign_keys_ignores_other_tables(
+    one: Connection, other: Connection, check: str, change: str
+) -> None:
+    other.executescript("CREATE TABLE child (t REFERENCES t); CREATE TABLE cousin (t REFERENCES t)")
+    one.execute(f"PRAGMA foreign_key_check{check}")
+    one.execute("INSERT INTO plain VALUES ('no orphans', 1)")
+    other.execute(change)
+    sent = counting(one)
+    one.commit()
+    assert sent.paths == ["/db/execute"]
+
+
 def test_a_check_of_all_tables_does_not_slow_the_commit(one: Connection, other: Connection) -> None:
     """Django ends each migration with it, while the application writes."""
     one.execute("CREATE TABLE own (x)")

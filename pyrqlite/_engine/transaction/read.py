@@ -29,14 +29,15 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     fetched_rows,
     send_as_one,
 )
-from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, FindAccess
+from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of_key_check
 from pyrqlite._plan.packed_read import SpooledRows, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._protocol.spool import SpooledItem
-from pyrqlite._sql.pragma import pragma_name, sees_writes, shows_schema
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transport.io import Flow, RequestKind
@@ -320,8 +321,8 @@ def read_plain_in(
     """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
     statement = prepared.statement
     query = Query(prepared.original, statement, prepared.values)
-    access = _access_of_plain(transaction, statement)
-    snapshot = Snapshot(() if access is None else [versions.CLOCK])
+    find_access = _access_of_plain(transaction, statement)
+    snapshot = Snapshot(() if find_access is None else [versions.CLOCK])
     is_changed = transaction.history.changes_schema or bool(
         transaction.history.writes and sees_writes(statement)
     )
@@ -336,22 +337,25 @@ def read_plain_in(
         outcome = yield from _read_stored(
             session, transaction, read_plain, query, options, snapshot
         )
-    if access is not None:
+    if find_access is not None:
         transaction.history.add_read(
-            _answer_in(session, transaction, prepared, lambda _: access, snapshot, is_changed)
+            _answer_in(session, transaction, prepared, find_access, snapshot, is_changed)
         )
     return outcome
 
 
-def _access_of_plain(transaction: Transaction, statement: Statement) -> Access | None:
+def _access_of_plain(transaction: Transaction, statement: Statement) -> FindAccess | None:
     """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
     if transaction.history.isolation is not Isolation.SERIALIZABLE:
         return None
     if shows_schema(statement):
-        return ONLY_SCHEMA
-    # It reads all tables. Django ends each migration with it, and to validate that would stop all writers.
+        return lambda _: ONLY_SCHEMA
+    # Django ends each migration with this check. To validate that would stop all writers.
     is_migration = transaction.migration is not None or transaction.history.changes_schema
-    return UNKNOWN if pragma_name(statement) == "foreign_key_check" and not is_migration else None
+    match statement.tree:
+        case tree.Pragma(name) as pragma if name.folded == "foreign_key_check" and not is_migration:
+            return partial(access_of_key_check, pragma)
+    return None
 
 
 def _answer_in(
