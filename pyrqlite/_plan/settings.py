@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pyrqlite._plan.cascades import (
     Change,
@@ -13,10 +13,11 @@ from pyrqlite._plan.cascades import (
     own_changes,
     writes_of,
 )
+from pyrqlite._plan.clauses import names_in
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like import depends_on_case
-from pyrqlite._sql.schema import Schema, Trigger, reachable
+from pyrqlite._sql.schema import Schema, Table, Trigger, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
 
 
@@ -49,16 +50,32 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
         used.append(("this statement", statement.tree))
 
     def sources(name: str) -> set[str]:
-        return names_read(schema.views[name].definition) if name in schema.views else set()
+        return _names_read(schema.views[name].definition) if name in schema.views else set()
 
-    named = names_read(statement.tree).union(*(names_read(node) for _, node in used))
-    for name in reachable(named, sources):
-        if view := schema.views.get(name):
-            used.append((view.name, view.definition))
-        elif table := schema.tables.get(name):
+    named = _names_read(statement.tree).union(*(_names_read(node) for _, node in used))
+    read = reachable(named, sources)
+    used += [(view.name, view.definition) for view in map(schema.views.get, read) if view]
+    code = [statement.tree, *(node for _, node in used)]
+    for table in filter(None, map(schema.tables.get, read)):
+        if _may_read_generated(code, table):
             computed = table.definition.walk(tree.Generated)
             used += [(table.name, each) for each in computed if not each.is_stored]
     return next((name for name, node in used if depends_on_case(node)), None)
+
+
+def _may_read_generated(code: Sequence[tree.Node], table: Table) -> bool:
+    generated = {fold(each.name) for each in table.columns if each.generated}
+    return bool(generated) and any(
+        node.has(tree.Star) or not generated.isdisjoint(names_in(node)) for node in code
+    )
+
+
+def may_read_view(node: tree.Node, schema: Schema) -> bool:
+    """Return whether some SQL names a view, or something that the schema does not know."""
+    own = {each.name.folded for each in node.walk(tree.CommonTable)}
+    own |= {each.name.name.folded for each in node.walk(tree.Table) if each.arguments}
+    others = _names_read(node).difference(own, schema.tables)
+    return any(not name.startswith("sqlite_") for name in others)
 
 
 def ddl_may_run_like(node: tree.Node) -> bool:
@@ -70,7 +87,7 @@ def ddl_may_run_like(node: tree.Node) -> bool:
     return isinstance(node, tree.CreateTableAs)
 
 
-def names_read(node: tree.Node) -> set[str]:
+def _names_read(node: tree.Node) -> set[str]:
     """Return the folded names of the tables and views that some SQL may read."""
     if isinstance(node, tree.Unknown):
         return {name.folded for name in node.names}
@@ -88,8 +105,10 @@ def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, 
         if table is not None and change.event != "DELETE":
             yield table.name, table.definition
             for index in table.indexes:
-                if index.unique and index.definition is not None:
-                    yield index.name, index.definition
+                if not index.unique or (node := index.definition) is None:
+                    continue
+                if change.may_set(names_in(node)) or _may_read_generated([node], table):
+                    yield index.name, node
 
 
 def _all_changes(statement: Statement, schema: Schema) -> list[Change]:

@@ -9,7 +9,7 @@ import pytest
 from pyrqlite import Connection, NotSupportedError
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
-from tests.transactions.clients import query
+from tests.transactions.clients import counting, query
 from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
@@ -75,6 +75,29 @@ def test_like_outside_of_views_and_triggers(
     one.executescript(definition)
     with pytest.raises(NotSupportedError, match="case_sensitive_like = OFF"):
         connection.execute(sql)
+
+
+def test_a_like_that_the_statement_does_not_reach(connection: Connection, one: Connection) -> None:
+    one.executescript(
+        "ALTER TABLE t ADD COLUMN c AS (b LIKE 'a%'); CREATE UNIQUE INDEX i ON u (n) WHERE name LIKE 'a%'"
+    )
+    assert query(connection, "SELECT count(*), max(id) FROM t") == [(2, 2)]
+    assert connection.execute("DELETE FROM t WHERE id = 1").rowcount == 1
+    assert connection.execute("UPDATE u SET id = 3").rowcount == 0
+    for sql in "SELECT * FROM t", "UPDATE u SET name = 'A'":
+        with pytest.raises(NotSupportedError):
+            connection.execute(sql)
+
+
+def test_only_a_view_at_the_leader_costs_a_look_at_the_schema(connection: Connection) -> None:
+    connection.execute("CREATE VIEW v AS SELECT b FROM t")
+    connection.execute("SELECT b FROM v")
+    sent = counting(connection)
+    connection.execute(
+        "WITH c AS (SELECT b FROM t) SELECT b FROM c, json_each('[1]'), sqlite_master"
+    )
+    connection.execute("SELECT b FROM v", level="none")
+    assert len(sent.requests) == 2
 
 
 def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
