@@ -15,7 +15,9 @@ the same outcome for each of its steps.
 - A new key is higher than all keys that are there, except those that others have committed since the
   transaction's first INSERT into that table. If ROLLBACK TO has undone its row, others may get it again.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
-  an INSERT with an INTEGER PRIMARY KEY. Any other error that SQLite does not raise is a difference.
+  an INSERT with an INTEGER PRIMARY KEY.
+- It may refuse to queue a write for which the server's SQLite may skip the check of a key with SET NULL.
+- Any other error that SQLite does not raise is a difference.
 """
 
 from __future__ import annotations
@@ -62,6 +64,10 @@ class Model:
             return True
         if told.error == "NotSupportedError" and step.uses_state:
             self._judge_unknown(step, told)
+            return False
+        if (step.call, told.error) == ("queue", "NotSupportedError") and self._may_skip_check(told):
+            self.counts["refused queued writes"] += 1
+            self.knows_functions = False
             return False
         difference = self._explain(self._newest, step, told)
         while difference and self._forget_reused_key(difference):
@@ -146,6 +152,10 @@ class Model:
             f"UNIQUE constraint failed: {table}.id'" in difference.detail
             or not added.isdisjoint(told.keys)
         )
+
+    def _may_skip_check(self, told: Outcome) -> bool:
+        enforces = self.oracle.db.pragma("foreign_keys")
+        return bool(enforces) and "SET NULL" in told.message and b"SET NULL" in self.states[-1]
 
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]

@@ -208,3 +208,15 @@ def test_another_client_may_get_the_key_of_an_undone_row(checker: Checker, verb:
     counts: Counter[str] = Counter()
     assert checker.difference(Program(setup, steps, ("sqlite3", "serializable")), counts) is None
     assert counts["reused keys"] == 1, counts
+
+
+def test_a_queued_write_may_be_refused_if_it_could_store_an_orphan(checker: Checker) -> None:
+    """SQLite 3.53 stores one for this UPDATE, although it can replace no row."""
+    table = (
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE ON CONFLICT REPLACE, "
+        "up REFERENCES t ON DELETE SET NULL)"
+    )
+    steps = (Step(0, "queue", "UPDATE t SET up = 9"),)
+    counts: Counter[str] = Counter()
+    assert checker.difference(Program((table,), steps, ("autocommit",)), counts) is None
+    assert counts["refused queued writes"] == 1
