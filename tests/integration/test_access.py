@@ -272,7 +272,8 @@ class TestTLS:
         self, secure: RqlitedNode, connect: Connect, transport: dict[str, Any]
     ) -> None:
         connection = connect(f"http://127.0.0.1:{secure.http_port}", **transport)
-        with pytest.raises(Error, match="HTTPS"):
+        # The node closes the socket after its hint. If the reset comes first, the driver gives its own.
+        with pytest.raises(Error, match=r"HTTPS|reset by peer.*http or https"):
             connection.execute("SELECT 1")
 
     def test_tls_to_a_plain_node(
