@@ -6,7 +6,7 @@ import socket
 import sys
 import threading
 import time
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from linecache import getline
 from traceback import format_exception
 from types import FrameType
@@ -65,21 +65,22 @@ def test_the_workspace_does_not_miss_a_savepoint(verb: str) -> None:
             connection.execute("SELECT * FROM t")
 
 
-def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningServer) -> None:
-    due = [alarm := TimeoutError("timed out")]
-    recv, own = socket.socket.recv, threading.get_ident()
+def next_receive_raises(error: BaseException) -> AbstractContextManager[object]:
+    due, recv, own = [error], socket.socket.recv, threading.get_ident()
 
-    def ring(sock: socket.socket, *arguments: int) -> bytes:
+    def receive(sock: socket.socket, *arguments: int) -> bytes:
         if due and threading.get_ident() == own:  # the embedded server has sockets too
             raise due.pop()
         return recv(sock, *arguments)
 
+    return mock.patch.object(socket.socket, "recv", receive)
+
+
+def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningServer) -> None:
+    alarm = TimeoutError("timed out")
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("SELECT 1")
-        with (
-            mock.patch.object(socket.socket, "recv", ring),
-            pytest.raises(TimeoutError) as raised,
-        ):
+        with next_receive_raises(alarm), pytest.raises(TimeoutError) as raised:
             connection.execute("SELECT 2")
         assert raised.value is alarm
         assert connection.execute("SELECT 3").fetchall() == [(3,)]
@@ -87,18 +88,10 @@ def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningSe
 
 def test_the_same_with_a_frozen_clock(server: RunningServer) -> None:
     """Tests of applications stop the clocks. The time-out of the socket must not look early then."""
-    due = [TimeoutError("timed out")]
-    recv, own = socket.socket.recv, threading.get_ident()
-
-    def time_out(sock: socket.socket, *arguments: int) -> bytes:
-        if due and threading.get_ident() == own:
-            raise due.pop()
-        return recv(sock, *arguments)
-
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("SELECT 1")
         with (
-            mock.patch.object(socket.socket, "recv", time_out),
+            next_receive_raises(TimeoutError("timed out")),
             mock.patch("time.monotonic", return_value=time.monotonic()),
             mock.patch("time.perf_counter", return_value=time.perf_counter()),
         ):
