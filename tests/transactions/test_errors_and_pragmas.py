@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 
@@ -95,14 +95,46 @@ def test_a_check_of_foreign_keys_ignores_other_tables(
     assert sent.paths == ["/db/execute"]
 
 
-def test_a_check_of_all_tables_does_not_slow_the_commit(one: Connection, other: Connection) -> None:
-    """Django ends each migration with it, while the application writes."""
-    one.execute("CREATE TABLE own (x)")
-    one.execute("PRAGMA foreign_key_check")
-    other.execute("INSERT INTO plain VALUES (1, 1)")
-    sent = counting(one)
+@pytest.mark.parametrize("is_migration", [False, True])
+@pytest.mark.parametrize(
+    ("ddl", "change"),
+    [
+        ("CREATE TABLE own (x)", "INSERT INTO child VALUES (99)"),
+        ("ALTER TABLE plain ADD COLUMN more", "DELETE FROM t WHERE id = 1"),
+        ("CREATE TABLE late (id INTEGER PRIMARY KEY)", "INSERT INTO early VALUES (7)"),
+        ("ALTER TABLE child RENAME TO renamed", "INSERT INTO child VALUES (99)"),
+    ],
+)
+def test_a_check_of_foreign_keys_after_ddl_is_validated(
+    one: Connection, other: Connection, ddl: str, change: str, is_migration: bool
+) -> None:
+    other.executescript(
+        """
+        PRAGMA foreign_keys = OFF;
+        CREATE TABLE child (t REFERENCES t);
+        CREATE TABLE early (late REFERENCES late);
+        INSERT INTO child VALUES (1);
+        """
+    )
+    before = query(other, "SELECT sql FROM sqlite_schema WHERE name NOT GLOB '*_pyrqlite*'")
+    with one.migration() if is_migration else nullcontext():
+        one.execute(ddl)
+    assert query(one, "PRAGMA foreign_key_check") == []
+    other.execute(change)
+    with pytest.raises(SerializationError, match="foreign_key_check"):
+        one.commit()
+    assert query(other, "SELECT sql FROM sqlite_schema WHERE name NOT GLOB '*_pyrqlite*'") == before
+
+
+@pytest.mark.parametrize("change", ["INSERT INTO plain VALUES (1, 1)", "CREATE TABLE theirs (x)"])
+def test_a_check_after_ddl_commits_if_its_result_still_holds(
+    one: Connection, other: Connection, change: str
+) -> None:
+    one.execute("CREATE TABLE own (t REFERENCES t)")
+    assert query(one, "PRAGMA foreign_key_check") == []
+    other.execute(change)
     one.commit()
-    assert sent.paths == ["/db/execute"]
+    assert query(other, "SELECT * FROM own") == []
 
 
 def test_a_query_does_not_fail_for_a_value_that_the_transaction_has_replaced(

@@ -29,7 +29,7 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     fetched_rows,
     send_as_one,
 )
-from pyrqlite._plan.access import ONLY_SCHEMA, FindAccess, access_of_key_check
+from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, FindAccess, access_of_key_check
 from pyrqlite._plan.packed_read import SpooledRows, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
@@ -350,10 +350,10 @@ def _access_of_plain(transaction: Transaction, statement: Statement) -> FindAcce
         return None
     if shows_schema(statement):
         return lambda _: ONLY_SCHEMA
-    # Django ends each migration with this check. To validate that would stop all writers.
-    is_migration = transaction.migration is not None or transaction.history.changes_schema
     match statement.tree:
-        case tree.Pragma(name) as pragma if name.folded == "foreign_key_check" and not is_migration:
+        case tree.Pragma(name) as pragma if name.folded == "foreign_key_check":
+            if transaction.history.changes_schema:  # a PRAGMA is planned without the new keys
+                return lambda _: UNKNOWN
             return partial(access_of_key_check, pragma)
     return None
 
