@@ -14,6 +14,7 @@ the same outcome for each of its steps.
   before it commits, which is a conflict of the INSERT that had this key.
 - A new key is higher than all keys that are there, except those that others have committed since the
   transaction's first INSERT into that table. If ROLLBACK TO has undone its row, others may get it again.
+  The first INSERT may show the next key of an earlier state of its transaction, but that must not commit.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY.
 - It may refuse to queue a write for which the server's SQLite may skip the check of a key with SET NULL.
@@ -45,6 +46,8 @@ class Model:
         self.may_have_old_schema = False
         self._events: list[Event] = []  # of the open transaction
         self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
+        self._inserts: list[Event] = []  # those with automatic keys, also undone ones
+        self._outdated: list[Event] = []  # those whose keys are of an earlier state
         self._first = 0  # the newest state when it began
         self._functions = (0, 0)  # of the connection when it began
         self._loaded: int | None = None  # the state on which the oracle has run `_events`
@@ -58,7 +61,7 @@ class Model:
         if not self._events:
             self._first, self._functions = self._newest, self.oracle.functions
             self.has_met_outside_ddl, self._undone = False, []
-            self.has_rival_for_keys = False
+            self.has_rival_for_keys, self._inserts, self._outdated = False, [], []
         if told.error == "SerializationError":
             self._judge_conflict(step, told)
             return True
@@ -111,6 +114,8 @@ class Model:
             else:
                 self._undone.append(self._since_savepoint())
         self._events.append((step, told))
+        if step.keys:
+            self._inserts.append((step, told))
 
     def _since_savepoint(self) -> list[Event]:
         savepoints = []
@@ -235,12 +240,16 @@ class Model:
             self.judge(Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
 
     def _judge_keys(self, step: Step, told: Outcome) -> None:
+        if step.call == "commit" and not told.error:
+            for event in self._outdated:
+                if event in self._events:
+                    raise Difference("order of keys", f"{event[0]}\n{event[1].keys} committed")
         new = [key for key in told.keys if key is not None]
         if not (step.keys and new):
             return
         table, highest = step.keys.table, self.oracle.highest_key
         inserts = [
-            each for earlier, each in self._events if earlier.keys and earlier.keys.table == table
+            each for earlier, each in self._inserts if earlier.keys and earlier.keys.table == table
         ]
         own = [key for each in inserts for key in each.keys if key is not None]
         if inserts and self._first != self._newest:
@@ -252,5 +261,20 @@ class Model:
             seen = {key for state in self.states for key in keys_in(state, table)}.union(own)
             seen |= {key for (key,) in self.oracle.db.execute(f"SELECT id FROM {table}")} - {*new}
             highest = max((key for key in seen if key <= highest), default=0)
-        if [highest, *new] != sorted({highest, *new}):
+        if [highest, *new] == sorted({highest, *new}):
+            return
+        if not (told.in_transaction and self._is_outdated(table, new)):
             raise Difference("order of keys", f"{step}\n{new} after {highest}")
+        self.counts["outdated keys"] += 1
+        self._outdated.append((step, told))
+
+    def _is_outdated(self, table: str, new: list[int]) -> bool:
+        """Return whether only rows that others have committed during the transaction have higher keys."""
+        added = {key for state in self.states[self._first :] for key in keys_in(state, table)}
+        added -= {*keys_in(self.states[self._first], table)}
+        higher = self.oracle.db.execute(f"SELECT id FROM {table} WHERE id > ?", new[:1])
+        return (
+            new == sorted({*new})
+            and max(added, default=0) >= new[0]
+            and {key for (key,) in higher} <= added.union(new)
+        )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
+from unittest import mock
 
 import pytest
 
@@ -220,3 +221,37 @@ def test_a_queued_write_may_be_refused_if_it_could_store_an_orphan(checker: Chec
     counts: Counter[str] = Counter()
     assert checker.difference(Program((table,), steps, ("autocommit",)), counts) is None
     assert counts["refused queued writes"] == 1
+
+
+def _insert(client: int, tag: int, verb: str = "INSERT") -> Step:
+    keys = NewKeys("t", (tag,), f"{verb} INTO t VALUES (new_key(0), {tag})")
+    return Step(client, "execute", f"{verb} INTO t (tag) VALUES ({tag})", (), keys, True)
+
+
+def test_an_undone_insert_counts_as_the_first(checker: Checker) -> None:
+    steps = (
+        *(step for tag in range(4) for step in (_insert(0, tag), Step(0, "commit"))),
+        *(Step(0, "begin"), Step(0, "execute", "SAVEPOINT s"), _insert(0, 4)),
+        *(Step(0, "execute", "ROLLBACK TO s"), Step(1, "execute", "INSERT INTO t VALUES (900, 9)")),
+        *(_insert(0, 5), Step(0, "commit")),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)",)
+    assert checker.difference(Program(setup, steps, ("read committed", "autocommit"))) is None
+
+
+def test_the_next_key_of_an_earlier_state_must_not_be_committed(checker: Checker) -> None:
+    steps = (
+        Step(0, "execute", "UPDATE t SET tag = 0 WHERE id = 7"),
+        Step(0, "execute", "SELECT * FROM t ORDER BY tag LIMIT 1"),
+        Step(1, "execute", "INSERT INTO t VALUES (900, 900)"),
+        *(_insert(0, 2, "INSERT OR IGNORE"), Step(0, "commit")),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)", "INSERT INTO t VALUES (1, 1)")
+    program = Program(setup, steps, ("sqlite3", "autocommit"))
+    counts: Counter[str] = Counter()
+    assert checker.difference(program, counts) is None
+    assert counts["outdated keys"] == counts["conflicts"] == 1, counts
+    with mock.patch("pyrqlite._engine.transaction.history.History.observed", return_value={}):
+        difference = checker.difference(program)
+    assert difference
+    assert difference.kind == "order of keys"
