@@ -232,7 +232,8 @@ def _attempt(
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
-            for_keys = None if may_change_checks(statement) else for_keys
+            if for_keys is not None and may_change_checks(statement, for_keys):
+                for_keys = None
         current = schema
         if current is None and statement.kind is StatementKind.WRITE:
             current = known

@@ -127,7 +127,7 @@ def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
     )
 
 
-def check_settings(session: Session, statement: Statement, options: CallOptions) -> Flow[None]:
+def check_settings(session: Session, statement: Statement) -> Flow[None]:
     """Do as `refuse_other_effect`, with the settings and the schema of a connection."""
     settings, transaction = session.state.settings, session.transaction
     if not depends_on_settings(statement, settings):
@@ -138,7 +138,6 @@ def check_settings(session: Session, statement: Statement, options: CallOptions)
     elif (
         schema is not None
         and statement.kind is not StatementKind.WRITE
-        and (options.read_kind.led or statement.kind is not StatementKind.READ)
         and may_read_view(statement.tree, schema)
     ):
         # Only a write asserts its schema. This may read a view that another client has just made or changed.

@@ -139,17 +139,11 @@ def plan_access(statement: Statement, schema: Schema | None) -> AccessPlan:
     return AccessPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
 
 
-def access_of_key_check(pragma: tree.Pragma, schema: Schema | None) -> Access:
-    """Return the access of PRAGMA foreign_key_check: the tables that it checks, and their parents."""
-    if schema is None:
+def access_of_key_check(child: str, schema: Schema | None) -> Access:
+    """Return the access of PRAGMA foreign_key_check for one table: that, and its parents."""
+    if schema is None or (table := schema.tables.get(fold(child))) is None:
         return UNKNOWN
-    tables = frozenset(
-        name
-        for child, table in schema.tables.items()
-        if pragma.argument is None or fold(pragma.argument) == child
-        for key in table.foreign_keys
-        for name in (child, key.parent)
-    )
+    tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
     return Access(frozenset(map(Region.whole_table, tables)), _NOTHING, tables, _NOTHING)
 
 

@@ -66,7 +66,15 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
 def _may_read_generated(code: Sequence[tree.Node], table: Table) -> bool:
     generated = {fold(each.name) for each in table.columns if each.generated}
     return bool(generated) and any(
-        node.has(tree.Star) or not generated.isdisjoint(names_in(node)) for node in code
+        _reads_unnamed_columns(node) or not generated.isdisjoint(names_in(node)) for node in code
+    )
+
+
+def _reads_unnamed_columns(node: tree.Node) -> bool:
+    return (
+        node.has(tree.Star)
+        or any("NATURAL" in each.join for each in node.walk(tree.Source))
+        or any(isinstance(each.among, tree.Table) for each in node.walk(tree.In))
     )
 
 

@@ -44,14 +44,17 @@ def may_skip_checks(schema: Schema | None, statements: Iterable[Statement]) -> b
     )
 
 
-def may_change_checks(definition: Statement) -> bool:
-    """Return whether later writes may have other unchecked tables after this DDL."""
+def may_change_checks(definition: Statement, schema: Schema) -> bool:
+    """Return whether later writes may have other unchecked tables after this DDL than in this schema."""
     match definition.tree:
         case (
             tree.CreateTrigger()
+            | tree.Drop("table" | "trigger" | "view")
             | tree.Unknown()
             | tree.AlterTable(_, "RENAME TO" | "RENAME COLUMN")
         ):
+            return True
+        case tree.Create(name=name) if name.folded in schema.references:
             return True
     return definition.tree.has(tree.ForeignKey)
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext, suppress
+import json
+from contextlib import suppress
 
 import pytest
 
 from pyrqlite import Connection, DatabaseError, SerializationError
+from tests.plain_http import PlainClient
+from tests.servers import RunningServer
 from tests.transactions.clients import counting, query
 from tests.worlds import one_world
 
@@ -79,23 +82,31 @@ def test_a_check_of_foreign_keys_is_validated(
         check_beside("INSERT INTO child VALUES (99)")
 
 
-@pytest.mark.parametrize(
-    ("check", "change"),
-    [("", "INSERT INTO u (n) VALUES (1)"), ("(child)", "INSERT INTO cousin VALUES (NULL)")],
-)
-def test_a_check_of_foreign_keys_ignores_other_tables(
-    one: Connection, other: Connection, check: str, change: str
-) -> None:
+def test_a_check_of_one_table_ignores_the_others(one: Connection, other: Connection) -> None:
     other.executescript("CREATE TABLE child (t REFERENCES t); CREATE TABLE cousin (t REFERENCES t)")
-    one.execute(f"PRAGMA foreign_key_check{check}")
+    one.execute("PRAGMA foreign_key_check(child)")
     one.execute("INSERT INTO plain VALUES ('no orphans', 1)")
-    other.execute(change)
+    other.execute("INSERT INTO cousin VALUES (NULL)")
     sent = counting(one)
     one.commit()
     assert sent.paths == ["/db/execute"]
 
 
-@pytest.mark.parametrize("is_migration", [False, True])
+@pytest.mark.parametrize("table", ["", "(child)"])
+def test_a_check_of_a_key_that_another_program_has_just_added(
+    one: Connection, other: Connection, server: RunningServer, table: str
+) -> None:
+    other.executescript("PRAGMA foreign_keys = OFF; CREATE TABLE child (n)")
+    one.execute("INSERT INTO plain VALUES ('no orphans', 1)")  # the schema is cached now
+    with PlainClient(server.url) as shell:
+        ddl = ["ALTER TABLE child ADD COLUMN t REFERENCES t"]
+        shell.send("POST", "/db/execute", json.dumps(ddl).encode())
+    assert query(one, f"PRAGMA foreign_key_check{table}") == []
+    other.execute("INSERT INTO child VALUES (0, 99)")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
 @pytest.mark.parametrize(
     ("ddl", "change"),
     [
@@ -106,7 +117,7 @@ def test_a_check_of_foreign_keys_ignores_other_tables(
     ],
 )
 def test_a_check_of_foreign_keys_after_ddl_is_validated(
-    one: Connection, other: Connection, ddl: str, change: str, is_migration: bool
+    one: Connection, other: Connection, ddl: str, change: str
 ) -> None:
     other.executescript(
         """
@@ -117,8 +128,7 @@ def test_a_check_of_foreign_keys_after_ddl_is_validated(
         """
     )
     before = query(other, "SELECT sql FROM sqlite_schema WHERE name NOT GLOB '*_pyrqlite*'")
-    with one.migration() if is_migration else nullcontext():
-        one.execute(ddl)
+    one.execute(ddl)
     assert query(one, "PRAGMA foreign_key_check") == []
     other.execute(change)
     with pytest.raises(SerializationError, match="foreign_key_check"):

@@ -120,6 +120,20 @@ def test_the_hold_of_a_lost_connection_ends(
     assert clock.now <= holds.LEASE_SECONDS + 2
 
 
+def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
+    one: Connection, connect: Connect, clock: Clock
+) -> None:
+    """Else each write would make the commit repeat the migration."""
+    writer = connect(autocommit=True, max_redirects=8)
+    writer.execute(INSERT)
+    with one.migration():
+        one.execute("CREATE TABLE child (t REFERENCES t)")
+    assert query(one, "PRAGMA foreign_key_check") == []
+    clock.each_round = lambda: keep(one) if clock.now < 30 else one.commit()
+    writer.execute(INSERT)
+    assert clock.now == 30
+
+
 def test_a_late_renewal_begins_no_hold(one: Connection) -> None:
     fill(one)
     assert query(one, HOLD)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 
@@ -67,6 +68,11 @@ def test_a_script_may_step_aside(connection: Connection, before: str, after: str
             "INSERT OR IGNORE INTO t (b) VALUES ('bob'), ('Bob')",
         ),
         ("ALTER TABLE t ADD COLUMN c AS (b LIKE 'a%')", "SELECT c FROM t"),
+        (
+            "ALTER TABLE t ADD COLUMN x AS (b LIKE 'a%')",
+            "DELETE FROM t WHERE id IN (SELECT id FROM t NATURAL JOIN plain)",
+        ),
+        ("ALTER TABLE t ADD COLUMN c AS (b LIKE 'a%')", "SELECT (1, 0, 'Ann', 1) IN t"),
     ],
 )
 def test_like_outside_of_views_and_triggers(
@@ -89,15 +95,13 @@ def test_a_like_that_the_statement_does_not_reach(connection: Connection, one: C
             connection.execute(sql)
 
 
-def test_only_a_view_at_the_leader_costs_a_look_at_the_schema(connection: Connection) -> None:
-    connection.execute("CREATE VIEW v AS SELECT b FROM t")
-    connection.execute("SELECT b FROM v")
+def test_only_a_view_costs_a_look_at_the_schema(connection: Connection) -> None:
+    connection.execute("SELECT b FROM t")
     sent = counting(connection)
     connection.execute(
         "WITH c AS (SELECT b FROM t) SELECT b FROM c, json_each('[1]'), sqlite_master"
     )
-    connection.execute("SELECT b FROM v", level="none")
-    assert len(sent.requests) == 2
+    assert len(sent.requests) == 1
 
 
 def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
@@ -109,11 +113,12 @@ def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
     ("definition", "sql"),
     [(LOGGED, REPLACE), ("CREATE VIEW v AS SELECT b FROM t WHERE b LIKE 'a%'", "SELECT b FROM v")],
 )
+@pytest.mark.parametrize("level", ["weak", "none"])
 def test_another_program_has_just_defined_it(
-    connection: Connection, server: RunningServer, definition: str, sql: str
+    connection: Connection, server: RunningServer, definition: str, sql: str, level: Any
 ) -> None:
     connection.execute("UPDATE t SET a = 1")  # the schema is cached now
     with PlainClient(server.url) as shell:
         shell.send("POST", "/db/execute", json.dumps([definition]).encode())
     with pytest.raises(NotSupportedError, match="= OFF"):
-        connection.execute(sql)
+        connection.execute(sql, level=level)

@@ -148,6 +148,29 @@ def test_the_same_after_the_definitions_of_a_script(enforcing: str, script: str)
         assert connection.execute("PRAGMA foreign_key_check").fetchall() == []
 
 
+def test_a_script_adds_the_parent_or_drops_the_trigger(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+        connection.executescript(
+            """
+            CREATE TABLE box (part REFERENCES part ON DELETE SET NULL);
+            CREATE TABLE inbox (n);
+            INSERT INTO inbox VALUES (7);
+            CREATE TRIGGER sorted AFTER DELETE ON inbox BEGIN
+                DELETE FROM part WHERE id = old.n;
+                INSERT INTO box VALUES (old.n);
+            END
+            """
+        )
+        parent = "CREATE TABLE part (id INTEGER PRIMARY KEY)"
+        with pytest.raises(IntegrityError, match="FOREIGN KEY"):
+            connection.executescript(f"{parent}; DELETE FROM inbox")
+        connection.executescript(f"PRAGMA foreign_keys = OFF; {parent}; INSERT INTO box VALUES (9)")
+        connection.execute("PRAGMA foreign_keys = ON")
+        connection.executescript(
+            "DROP TRIGGER sorted; DELETE FROM inbox"
+        )  # the orphan is not its own
+
+
 def test_other_definitions_cost_a_script_no_dry_run(enforcing: str) -> None:
     with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
         connection.executescript(

@@ -11,6 +11,7 @@ from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._plan.clauses import equalities, names_in
 from pyrqlite._plan.plan import Plan
 from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import StatementKind
 
@@ -45,7 +46,7 @@ class Migration:
             if access.narrow is None and access.wide.read_set and not _is_by_key(plan):
                 return not tables.isdisjoint(before.tables)
         else:
-            return False
+            return pragma_name(statement) == "foreign_key_check"
         return not (tables & self._defined & self._used).isdisjoint(before.tables)
 
 

@@ -352,9 +352,10 @@ def _access_of_plain(transaction: Transaction, statement: Statement) -> FindAcce
         return lambda _: ONLY_SCHEMA
     match statement.tree:
         case tree.Pragma(name) as pragma if name.folded == "foreign_key_check":
-            if transaction.history.changes_schema:  # a PRAGMA is planned without the new keys
+            # The cached schema may lack a table, and has none of the transaction's own DDL.
+            if pragma.argument is None or transaction.history.changes_schema:
                 return lambda _: UNKNOWN
-            return partial(access_of_key_check, pragma)
+            return partial(access_of_key_check, pragma.argument)
     return None
 
 
