@@ -8,7 +8,7 @@ import signal
 import sys
 import threading
 from argparse import ArgumentParser
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import apsw
 
@@ -31,9 +31,10 @@ def main(words: list[str] | None = None) -> int:
     if words is None:  # this is the program, not a call from another one
         _tune_process()
     try:
-        with EmbeddedServer(path, options) as server:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                signal.signal(number, lambda *_: stop.set())
+        with ExitStack() as stack:
+            for number in (signal.SIGTERM, signal.SIGINT):  # before the port answers
+                stack.callback(signal.signal, number, signal.signal(number, lambda *_: stop.set()))
+            server = stack.enter_context(EmbeddedServer(path, options))
             blocks = sys.getallocatedblocks()
             address = options.advertised or server.url
             print(f"rqlite_embedded serves {path} at {address}", file=sys.stderr)

@@ -50,6 +50,19 @@ def test_the_log_index_never_falls_back(tmp_path: Path) -> None:
     assert killed < stopped
 
 
+def test_a_signal_at_the_start_stops_it_in_order(tmp_path: Path) -> None:
+    """A supervisor may send one as soon as the port answers."""
+    program = """
+import signal, sys
+from rqlite_embedded import EmbeddedServer, cli
+start = EmbeddedServer.start
+EmbeddedServer.start = lambda server: (start(server), signal.raise_signal(signal.SIGTERM))[0]
+sys.exit(cli.main())
+"""
+    command = [sys.executable, "-c", program, "-http-addr", "127.0.0.1:0", str(tmp_path)]
+    assert subprocess.run(command, capture_output=True, timeout=20).returncode == 0
+
+
 def test_a_second_process_is_refused(tmp_path: Path) -> None:
     with process(tmp_path) as (server, url):
         second = subprocess.run(
