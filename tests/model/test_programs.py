@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from tests.model.histories import random_program, small_programs
-from tests.model.program import Mode, NewKeys, Program, Step
+from tests.model.program import Call, Mode, NewKeys, Program, Step
 from tests.model.search import Checker, refuses_too_much
 from tests.properties import SCALE
 
@@ -224,7 +224,7 @@ def test_a_queued_write_may_be_refused_if_it_could_store_an_orphan(checker: Chec
 
 
 def _insert(client: int, tag: int, verb: str = "INSERT") -> Step:
-    keys = NewKeys("t", (tag,), f"{verb} INTO t VALUES (new_key(0), {tag})")
+    keys = NewKeys("t", (tag,), f"{verb} INTO t (id, tag) VALUES (new_key(0), {tag})")
     return Step(client, "execute", f"{verb} INTO t (tag) VALUES ({tag})", (), keys, True)
 
 
@@ -255,3 +255,46 @@ def test_the_next_key_of_an_earlier_state_must_not_be_committed(checker: Checker
         difference = checker.difference(program)
     assert difference
     assert difference.kind == "order of keys"
+
+
+def test_a_new_row_has_the_column_that_another_program_has_added(checker: Checker) -> None:
+    steps = (
+        *(_insert(0, 1), Step(0, "commit"), _insert(0, 2), Step(0, "commit")),
+        Step(1, "shell", "ALTER TABLE t ADD COLUMN extra DEFAULT 4"),
+        *(_insert(0, 3), Step(0, "execute", "SELECT * FROM t WHERE id = 3")),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)",)
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+
+
+@pytest.mark.parametrize("source", ["t", "v"])
+@pytest.mark.parametrize("call", ["shell", "execute"])
+@pytest.mark.parametrize(
+    "last", ["INSERT INTO u VALUES (1)", "SELECT name FROM pragma_table_info('t') ORDER BY cid"]
+)
+def test_the_names_of_columns_are_a_part_of_a_result(
+    checker: Checker, source: str, call: Call, last: str
+) -> None:
+    steps = (
+        *(Step(0, "begin"), Step(0, "execute", f"SELECT * FROM {source}")),
+        Step(1, call, "ALTER TABLE t RENAME COLUMN old TO new"),
+        *(Step(0, "execute", last), Step(0, "commit")),
+    )
+    setup = (
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, old)",
+        "CREATE VIEW v AS SELECT * FROM t",
+        "CREATE TABLE u (n)",
+    )
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
+
+
+def test_a_column_that_a_result_does_not_show_is_no_conflict(checker: Checker) -> None:
+    steps = (
+        *(Step(0, "begin"), Step(0, "execute", "SELECT t.* FROM t JOIN v USING (id)")),
+        Step(1, "shell", "ALTER TABLE v RENAME COLUMN old TO new"),
+        *(Step(0, "execute", "INSERT INTO u VALUES (1)"), Step(0, "commit")),
+    )
+    setup = ("CREATE TABLE t (id, n)", "CREATE TABLE v (id, old)", "CREATE TABLE u (n)")
+    counts: Counter[str] = Counter()
+    assert checker.difference(Program(setup, steps, ("serializable", "autocommit")), counts) is None
+    assert not counts["conflicts"], counts

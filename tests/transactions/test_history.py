@@ -9,7 +9,6 @@ import pytest
 from pyrqlite import Connection, IntegrityError, OperationalError, SerializationError
 from pyrqlite._engine.transaction.steps import Observation, Write
 from pyrqlite._engine.transaction.transaction import Status, Transaction
-from pyrqlite._protocol.messages import Result
 from tests.transactions.clients import query
 from tests.unit.transaction.random_sql import Database
 from tests.worlds import one_world
@@ -81,9 +80,7 @@ def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Con
     sqlite = Database(ITEM)
     assert len(steps) == len(program) - 1
     for step in steps:
-        results = [
-            Result([], [], [*map(list, sqlite.ask(each))], None, 0, None) for each in step.items
-        ]
+        results = [*map(sqlite.result, step.items)]
         if isinstance(step, Write):
             [(count,)] = sqlite.ask("SELECT changes()")
             assert step.rowcount == count

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._engine.key_reservation import (
-    NO_PIGGYBACK,
     KeyedRows,
     Piggyback,
     reserve_keys,
@@ -13,10 +12,11 @@ from pyrqlite._engine.key_reservation import (
     with_next_key,
 )
 from pyrqlite._engine.prepare import Rows
+from pyrqlite._engine.schema import check_version
 from pyrqlite._engine.session import Session, send_query
 from pyrqlite._engine.transaction.premises import Premise
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.versions import TIME
+from pyrqlite._engine.transaction.versions import CLOCK, SCHEMA_VERSION
 from pyrqlite._plan.access import ONLY_SCHEMA
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -123,14 +123,18 @@ def _reserved_key(
 
 
 def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
-    """Have earlier results hold when the key is found. It may be that of a row which was read, and is gone now."""
+    """Have earlier results hold when the key is found. It may be that of a row which was read, and is gone now.
+
+    And compare the schema: the workspace shows the new row without another request.
+    """
     if not (transaction.shows_one_state() and transaction.history.read_set.times):
-        return NO_PIGGYBACK
+        return Piggyback([SCHEMA_VERSION], lambda results: check_version(session, results[0]))
 
     def take(results: Sequence[Result]) -> None:
+        check_version(session, results[0])
         transaction.advance(results[1:], session.database.clock.read(results[0]))
 
-    return Piggyback([TIME, *transaction.probes()], take)
+    return Piggyback([CLOCK, *transaction.probes()], take)
 
 
 def _key_of_sqlite(

@@ -30,7 +30,8 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     send_as_one,
 )
 from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, FindAccess, access_of_key_check
-from pyrqlite._plan.packed_read import SpooledRows, unpack_spooled
+from pyrqlite._plan.columns import count_columns
+from pyrqlite._plan.packed_read import SpooledRows, names_query, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
@@ -265,6 +266,10 @@ class _Read:
             is_partial=not (self._is_serializable or is_whole),
             times=snapshot.times,
         )
+        if count_columns(prepared.statement) is None:  # DDL can change the names that `*` gives
+            names = item(names_query(prepared.original, width), prepared.values)
+            observation.items = [*self._key_items, names, observation.items[-1]]
+            observation.names = [name for name, _ in outcome.columns or ()]
         if self._object_items:
             objects = _user_objects(snapshot.results[1])
             observation.items = [*self._object_items, *observation.items]

@@ -111,6 +111,8 @@ class Observation:
     skipped: Set[Region] = frozenset()
     # The workspace has given the result, and repeats it. Its regions are those of covers, in `indexed`.
     is_local: bool = False
+    # The names of its columns, if they may change. The last but one of `items` asks for them.
+    names: list[str] | None = None
     _told: Digest | None = field(default=None, init=False)
     # The regions under which the history lists it: all that it has ever depended on.
     indexed: set[Region] = field(default_factory=set)
@@ -178,6 +180,8 @@ class Observation:
         self.seen_at = monotonic()
 
     def _is_same(self, results: Sequence[Result]) -> bool:
+        if self.names is not None and self.names != results[-2].columns:
+            return False
         try:
             return self.seal().matches(self.read(results))
         except DatabaseError:

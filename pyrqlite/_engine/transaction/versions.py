@@ -30,6 +30,8 @@ _HOLD_NAME = Region("=")
 TAKE_LOCK = f"DELETE FROM {VERSIONS} WHERE 0"
 TIME = f"SELECT (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') AS n"
 CLOCK = f"{TIME}, schema_version FROM pragma_schema_version"
+# The same without the time. It needs no version table.
+SCHEMA_VERSION = "SELECT NULL, schema_version FROM pragma_schema_version"
 # A random number that the database keeps under this name. It tells files of other clusters from those of this one.
 DATABASE = "database"
 DATABASE_AND_CLOCK = (

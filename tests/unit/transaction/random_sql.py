@@ -10,6 +10,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS, create
+from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite.types import Value
 
@@ -86,8 +87,17 @@ class Database:
 
     def ask(self, item: str | list[Any]) -> list[tuple[Any, ...]]:
         """The rows for a statement of the driver, in the form in which it sends them."""
+        return self._execute(item).fetchall()
+
+    def result(self, item: str | list[Any]) -> Result:
+        """The same with the names of the columns, as a server answers."""
+        cursor = self._execute(item)
+        names = [column[0] for column in cursor.description or ()]
+        return Result(names, [], [*map(list, cursor)], None, 0, None)
+
+    def _execute(self, item: str | list[Any]) -> sqlite3.Cursor:
         text, values = (item, []) if isinstance(item, str) else (item[0], item[1:])
-        return self.connection.execute(text, [*map(_received, values)]).fetchall()
+        return self.connection.execute(text, [*map(_received, values)])
 
     @contextmanager
     def rolled_back(self) -> Iterator[None]:
