@@ -117,7 +117,7 @@ def _dispatch(
     refuse(statement)
     if session.state.settings:
         statement = yield from apply_settings(session, statement)
-        yield from check_settings(session, statement)
+        yield from check_settings(session, statement, options)
     if is_maintenance(statement) and not _is_in_sqlite_transaction(session):
         # An open transaction stays open: its commit still has to validate what it has read.
         prepared = prepare(session, plan(statement, None), rows, options)

@@ -34,8 +34,8 @@ def _time_in(session: Session, seconds: int) -> int:
 
 def begin_hold(session: Session, seconds: int) -> Flow[None]:
     """Make all other writers wait, but at most a second longer than this."""
-    with suppress(OperationalError):  # it only saves conflicts
-        yield from send_repeatable(session, [versions.hold(_time_in(session, seconds))])
+    answer = yield from send_repeatable(session, [versions.hold(_time_in(session, seconds))])
+    answer.results[0].check()
 
 
 def renew_lease(session: Session) -> Flow[None]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from time import monotonic
 
@@ -13,7 +13,7 @@ from pyrqlite._plan.access import DEFINITION
 from pyrqlite._plan.definitions import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.messages import Item, Result, first_error
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
 from pyrqlite._transport.io import Flow
@@ -123,6 +123,14 @@ def schema_from_results(results: Sequence[Result], previous: Schema | None) -> S
     """Return the schema from the results of SCHEMA_QUERIES. It shares what is the same with the previous one."""
     texts = [result.check().values[0][0] for result in results]
     return schema_from_rows(texts, previous)
+
+
+def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema) -> Flow[Schema]:
+    """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
+    [definitions] = (yield from send(SCHEMA_QUERIES[:1])).results
+    if definitions.check().values[0][0] == known.answers[0]:
+        return known
+    return schema_from_results((yield from send(SCHEMA_QUERIES)).results, known)
 
 
 def schema_after(session: Session, items: Sequence[Item], *, has_keys_off: bool) -> Flow[Schema]:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Set
+from functools import partial
 from operator import call
 
-from pyrqlite._engine.read import read_plain
-from pyrqlite._engine.schema import current_schema
+from pyrqlite._engine.read import read_plain, send_read
+from pyrqlite._engine.schema import current_schema, schema_at_node
 from pyrqlite._engine.session import CallOptions, Outcome, Session, lock_timeout
 from pyrqlite._plan.settings import (
     ddl_may_run_like,
@@ -127,23 +128,34 @@ def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
     )
 
 
-def check_settings(session: Session, statement: Statement) -> Flow[None]:
+def check_settings(session: Session, statement: Statement, options: CallOptions) -> Flow[None]:
     """Do as `refuse_other_effect`, with the settings and the schema of a connection."""
-    settings, transaction = session.state.settings, session.transaction
-    if not depends_on_settings(statement, settings):
-        return
-    schema = yield from current_schema(session)
-    if schema is not None and transaction is not None and transaction.history.changes_schema:
-        schema = yield from transaction.own_schema()
-    elif (
-        schema is not None
-        and statement.kind is not StatementKind.WRITE
-        and may_read_view(statement.tree, schema)
-    ):
-        # Only a write asserts its schema. This may read a view that another client has just made or changed.
-        session.database.schema_cache.doubt()
+    settings = session.state.settings
+    if depends_on_settings(statement, settings):
+        schema = yield from _schema_of(session, statement, options)
+        refuse_other_effect(statement, schema, settings)
+
+
+def _schema_of(session: Session, statement: Statement, options: CallOptions) -> Flow[Schema | None]:
+    """Return the schema that a statement will meet.
+
+    Only a write asserts its schema. Another statement may read a view that a client has just made or changed.
+    """
+    cache, transaction = session.database.schema_cache, session.transaction
+    if transaction is not None and transaction.history.changes_schema:
         schema = yield from current_schema(session)
-    refuse_other_effect(statement, schema, settings)
+        return None if schema is None else (yield from transaction.own_schema())
+    schema = cache.schema
+    if schema is not None and statement.kind is StatementKind.READ and not options.read_kind.led:
+        if cache.is_fresh() and not may_read_view(statement.tree, schema):
+            return schema
+        return (yield from schema_at_node(partial(send_read, session, options), schema))
+    schema = yield from current_schema(session)
+    if schema is None or statement.kind is StatementKind.WRITE:
+        return schema
+    if may_read_view(statement.tree, schema):
+        cache.doubt()
+    return (yield from current_schema(session))
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.references import ActionSearch
 from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema, reachable
@@ -52,6 +52,8 @@ def used_names(statement: Statement, schema: Schema, written: frozenset[str]) ->
         start.add(node.target.name.folded)
     elif isinstance(node, tree.AlterTable):
         start.add(node.name.folded)
+    elif isinstance(node, tree.Pragma) and node.name.folded == "foreign_key_check":
+        start |= {fold(node.argument or "")} & schema.tables.keys()
     found = reachable(start, neighbours)
     return frozenset(name for name in found if not name.startswith(("sqlite_", INTERNAL_PREFIX)))
 

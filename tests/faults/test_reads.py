@@ -100,6 +100,21 @@ def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
         assert caught.value.attempts
 
 
+def test_nor_does_a_view_with_case_sensitive_like(cluster: RqlitedCluster) -> None:
+    _, *others = cluster.nodes
+    with closing(connecting(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
+        connection.execute("CREATE VIEW answer AS SELECT 42")
+        connection.execute("PRAGMA case_sensitive_like = ON")
+        connection.execute("SELECT * FROM answer", level="strong")
+        connection.execute("SELECT * FROM answer", level="none")
+        for node in others:
+            node.kill()
+        with pytest.raises(OperationalError):
+            connection.execute("SELECT * FROM answer", level="strong", timeout=0.5)
+        connection.session.database.expire_schema()
+        assert connection.execute("SELECT * FROM answer", level="none").fetchone() == (42,)
+
+
 def test_stale_reads_are_asked_of_the_next_node(cluster: RqlitedCluster) -> None:
     """With freshness, a node that has lost the others refuses; the leader never does."""
     follower = cluster.followers()[0]

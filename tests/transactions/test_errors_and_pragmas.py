@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from contextlib import suppress
 
 import pytest
@@ -162,3 +163,45 @@ def test_an_error_in_the_first_of_many_rows_is_the_same_later(
     one.execute("INSERT INTO plain VALUES (1, 1)")
     other.execute("INSERT INTO t VALUES (3, 3, '3')")
     one.commit()
+
+
+def test_a_check_rests_on_a_parent_that_another_program_has_just_named(
+    one: Connection, other: Connection, server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf)
+    other.executescript(
+        "PRAGMA foreign_keys = OFF; CREATE TABLE parent (id INTEGER PRIMARY KEY); "
+        "CREATE TABLE child (n); INSERT INTO parent VALUES (1)"
+    )
+    one.execute("INSERT INTO plain VALUES ('no orphans', 1)")  # the schema is cached now
+    with PlainClient(server.url) as shell:
+        ddl = [
+            "ALTER TABLE child ADD COLUMN p REFERENCES parent",
+            "INSERT INTO child VALUES (0, 1)",
+        ]
+        shell.send("POST", "/db/execute", json.dumps(ddl).encode())
+    assert query(one, "PRAGMA foreign_key_check(child)") == []
+    other.execute("DELETE FROM parent")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_name_that_sqlite_numbers_at_random_is_no_conflict(
+    one: Connection, other: Connection
+) -> None:
+    names = ", ".join(["n"] * 6)
+    before = one.execute(f"SELECT * FROM (SELECT {names} FROM u WHERE n < 0)").description
+    assert before
+    assert before[-1][0] not in ("n", "n:5")
+    one.execute("INSERT INTO plain VALUES ('same', 1)")
+    other.execute("INSERT INTO u (n) VALUES (1)")
+    one.commit()
+
+
+def test_a_number_at_the_end_of_a_name_counts(one: Connection, other: Connection) -> None:
+    other.execute('CREATE TABLE shift ("08:00")')
+    one.execute("SELECT * FROM shift")
+    one.execute("INSERT INTO plain VALUES ('early', 1)")
+    other.execute('ALTER TABLE shift RENAME "08:00" TO "08:30"')
+    with pytest.raises(SerializationError):
+        one.commit()

@@ -134,6 +134,19 @@ def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
     assert clock.now == 30
 
 
+def test_the_first_migration_of_a_database_has_a_hold_too(
+    one: Connection, connect: Connect, clock: Clock
+) -> None:
+    one.run(send_repeatable(one.session, [f"DROP TABLE {VERSIONS}"]))
+    migrator = connect(max_redirects=7)
+    with migrator.migration():
+        migrator.execute("CREATE TABLE child (t REFERENCES t)")
+    assert query(migrator, "SELECT count(*) FROM t") == [(0,)]
+    clock.each_round = lambda: keep(migrator) if clock.now < 30 else migrator.commit()
+    connect(autocommit=True, max_redirects=8).execute(INSERT)
+    assert clock.now == 30
+
+
 def test_a_late_renewal_begins_no_hold(one: Connection) -> None:
     fill(one)
     assert query(one, HOLD)

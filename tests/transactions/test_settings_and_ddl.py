@@ -104,6 +104,16 @@ def test_only_a_view_costs_a_look_at_the_schema(connection: Connection) -> None:
     assert len(sent.requests) == 1
 
 
+def test_at_none_that_look_is_one_query_of_the_same_level(connection: Connection) -> None:
+    connection.execute("CREATE VIEW v AS SELECT b FROM t")
+    connection.execute("SELECT b FROM v")
+    sent = counting(connection)
+    connection.execute("SELECT b FROM v", level="none")
+    look, _ = sent.requests
+    assert len(json.loads(look.body or b"")) == 1
+    assert look.parameters["level"] == "none"
+
+
 def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
     connection.execute("CREATE VIEW b AS SELECT * FROM u WHERE name LIKE 'a%'")
     assert query(connection, "SELECT b FROM t WHERE b LIKE 'a%'") == [("ann",)]

@@ -27,7 +27,7 @@ from pyrqlite._engine.session import (
     send_statements,
 )
 from pyrqlite._engine.transaction import lock_queue, versions
-from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
 from pyrqlite._protocol.endpoints import QUERY, REQUEST
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Item, Result
@@ -133,7 +133,12 @@ class Lock:
     def hold(self) -> Flow[None]:
         """Make all other writers wait until `release`, but at most for a second."""
         self._note_hold()
-        yield from begin_hold(self._session, 0)
+        yield from self._begin_hold(0)
+
+    def _begin_hold(self, seconds: int) -> Flow[None]:
+        session = self._session
+        with suppress(OperationalError):  # it only saves conflicts
+            yield from retry_missing_table(session, VERSIONS, lambda: begin_hold(session, seconds))
 
     def _note_hold(self) -> None:
         self.has_hold, self._session.has_abandoned_hold = True, False
@@ -148,7 +153,7 @@ class Lock:
         self._lessee = lock_queue.new_holder()
         session.database.locks.join(lock_queue.LEASE, self._lessee, session.is_alive)
         session.start_keeper(session)
-        yield from begin_hold(session, LEASE_SECONDS)
+        yield from self._begin_hold(LEASE_SECONDS)
 
     def acquire(self, names: frozenset[str], *, is_optional: bool = False) -> Flow[None]:
         """Wait until nobody else holds a lock of these names.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import marshal
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -70,6 +71,11 @@ def _hash(rows: ObservedRows, is_ordered: bool, lists_schema: bool, is_spooled: 
     for row in encoded:
         state.update(row)
     return state.digest()
+
+
+def _stems(names: Iterable[str]) -> list[str]:
+    """SQLite numbers the columns of a subquery that have one name, from the sixth on with 32 random bits."""
+    return [re.sub(r":\d{5,}$", "", name) for name in names]
 
 
 @dataclass(slots=True, eq=False)
@@ -180,7 +186,7 @@ class Observation:
         self.seen_at = monotonic()
 
     def _is_same(self, results: Sequence[Result]) -> bool:
-        if self.names is not None and self.names != results[-2].columns:
+        if self.names is not None and _stems(self.names) != _stems(results[-2].columns or ()):
             return False
         try:
             return self.seal().matches(self.read(results))
