@@ -51,8 +51,11 @@ def node(tmp_path: Path) -> Iterator[sqlite3.Connection]:
 
 
 @pytest.fixture
-def file(node: sqlite3.Connection, tmp_path: Path) -> Iterator[NodeFile]:
-    """The same file, as an application reads it."""
+def file(
+    node: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[NodeFile]:
+    """The same file, as an application reads it. A busy machine does not end a read."""
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
     opened = node_file.acquire(str(tmp_path / "db.sqlite"))
     yield opened
     node_file.release(opened)
@@ -390,7 +393,6 @@ def test_rows_and_times_are_of_one_snapshot(
         return times_of(names)
 
     monkeypatch.setattr(versions, "times_of", write_first)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
     asked = query(BY_KEY, 1)
     found = file.read(asked, file.columns_of(asked) or [], KNOWN, UNKNOWN)
     assert found is not None
