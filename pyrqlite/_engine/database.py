@@ -45,6 +45,9 @@ class SchemaCache:
         # A hash of the definitions and their version. Until `doubted_until` it is enough to compare that.
         self.digest = 0
         self.doubted_until = 0.0
+        # The same, or one that any node has shown since. It is only for reads at the level none.
+        self.at_node: Schema | None = None
+        self.at_node_until = 0.0
 
     def is_fresh(self) -> bool:
         """Return whether the schema may be used without loading it again."""
@@ -56,6 +59,11 @@ class SchemaCache:
             self.schema.drop_plans()
         self.schema, self.time = schema, time_of_versions
         self.expires_at = time.monotonic() + _SCHEMA_SECONDS
+        self.put_at_node(schema)
+
+    def put_at_node(self, schema: Schema | None) -> None:
+        """Store a schema that any node has just shown."""
+        self.at_node, self.at_node_until = schema, time.monotonic() + _SCHEMA_SECONDS
 
     def time_of(self, schema: Schema | None) -> int:
         """Return the time of this schema; 0 if another thread or task has replaced it."""
@@ -64,7 +72,7 @@ class SchemaCache:
 
     def expire(self) -> None:
         """Load the schema again before its next use."""
-        self.expires_at = self.doubted_until = 0.0
+        self.expires_at = self.doubted_until = self.at_node_until = 0.0
 
     def doubt(self) -> None:
         """Compare the schema with that of the leader before its next use."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from functools import partial
 from operator import call
+from time import monotonic
 
 from pyrqlite._engine.read import read_plain, send_read
 from pyrqlite._engine.schema import current_schema, schema_at_node
@@ -145,11 +146,13 @@ def _schema_of(session: Session, statement: Statement, options: CallOptions) -> 
     if transaction is not None and transaction.history.changes_schema:
         schema = yield from current_schema(session)
         return None if schema is None else (yield from transaction.own_schema())
-    schema = cache.schema
-    if schema is not None and statement.kind is StatementKind.READ and not options.read_kind.led:
-        if cache.is_fresh() and not may_read_view(statement.tree, schema):
-            return schema
-        return (yield from schema_at_node(partial(send_read, session, options), schema))
+    schema = cache.at_node
+    stays_at_node = options.level == "none" and options.at_least is None
+    if schema is not None and statement.kind is StatementKind.READ and stays_at_node:
+        if monotonic() >= cache.at_node_until or may_read_view(statement.tree, schema):
+            schema = yield from schema_at_node(partial(send_read, session, options), schema)
+            cache.put_at_node(schema)
+        return schema
     schema = yield from current_schema(session)
     if schema is None or statement.kind is StatementKind.WRITE:
         return schema

@@ -114,6 +114,29 @@ def test_at_none_that_look_is_one_query_of_the_same_level(connection: Connection
     assert look.parameters["level"] == "none"
 
 
+def test_the_schema_of_that_node_is_kept(connection: Connection) -> None:
+    connection.execute("SELECT b FROM t")
+    connection.execute("CREATE VIEW v AS SELECT b FROM t")
+    connection.execute("SELECT b FROM t", level="none")
+    sent = counting(connection)
+    connection.execute("SELECT b FROM t", level="none")
+    assert len(sent.requests) == 1
+    connection.execute("SELECT b FROM v", level="none")
+    assert len(sent.requests) == 3
+
+
+@pytest.mark.parametrize("options", [{"level": "none", "at_least": 1}, {"level": "auto"}])
+def test_a_read_that_may_go_on_to_the_leader_needs_its_schema(
+    connection: Connection, options: Any
+) -> None:
+    connection.execute("SELECT b FROM t")
+    connection.execute("CREATE VIEW v AS SELECT b FROM t WHERE b LIKE 'a%'")
+    sent = counting(connection)
+    with pytest.raises(NotSupportedError, match="= OFF"):
+        connection.execute("SELECT b FROM v", **options)
+    assert all(request.kind.led for request in sent.requests)
+
+
 def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
     connection.execute("CREATE VIEW b AS SELECT * FROM u WHERE name LIKE 'a%'")
     assert query(connection, "SELECT b FROM t WHERE b LIKE 'a%'") == [("ann",)]
