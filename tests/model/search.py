@@ -47,8 +47,11 @@ class Checker(ExitStack):
         difference = self._difference(program, counts)
         if difference and self._other_apsw:
             with mock.patch("tests.model.oracle.apsw", self._other_apsw):
-                difference = self._difference(program, Counter())
-            counts["programs that only the server's SQLite explains"] += difference is None
+                if other := self._difference(program, Counter()):
+                    return other
+            if self._difference(program, Counter()):  # else it came from timing, not from versions
+                counts["programs that only the server's SQLite explains"] += 1
+                return None
         return difference
 
     def _difference(self, program: Program, counts: Counter[str]) -> Difference | None:

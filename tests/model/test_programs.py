@@ -7,10 +7,11 @@ from collections.abc import Iterable
 from itertools import islice
 from unittest import mock
 
+import apsw
 import pytest
 
 from tests.model.histories import random_program, small_programs
-from tests.model.program import Call, Mode, NewKeys, Program, Step
+from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker, refuses_too_much
 from tests.properties import SCALE
 
@@ -298,3 +299,13 @@ def test_a_column_that_a_result_does_not_show_is_no_conflict(checker: Checker) -
     counts: Counter[str] = Counter()
     assert checker.difference(Program(setup, steps, ("serializable", "autocommit")), counts) is None
     assert not counts["conflicts"], counts
+
+
+@pytest.mark.parametrize("recurs", [False, True])
+def test_another_version_excuses_only_a_difference_that_recurs(recurs: bool) -> None:
+    found = Difference("rows", "")
+    runs = iter([found, None, found if recurs else None])
+    checker = Checker("embedded")
+    checker._other_apsw = apsw
+    with mock.patch.object(checker, "_difference", lambda *_: next(runs)):
+        assert checker.difference(Program((), (), ())) is (None if recurs else found)
