@@ -307,5 +307,5 @@ def test_another_version_excuses_only_a_difference_that_recurs(recurs: bool) -> 
     runs = iter([found, None, found if recurs else None])
     checker = Checker("embedded")
     checker._other_apsw = apsw
-    with mock.patch.object(checker, "_difference", lambda *_: next(runs)):
+    with mock.patch.object(checker, "_difference", side_effect=lambda *_: next(runs)):
         assert checker.difference(Program((), (), ())) is (None if recurs else found)
