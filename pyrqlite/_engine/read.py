@@ -124,7 +124,6 @@ def send_read(session: Session, options: CallOptions, items: Sequence[Item]) -> 
 def _read_at_node(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[Outcome]:
-    send = partial(send_read, session, options)
     database = session.database
     cache = database.schema_cache
     is_fresh = monotonic() < cache.expires_at
@@ -138,6 +137,7 @@ def _read_at_node(
     packed = _packed(database, query, cache.schema if is_fresh else None)
     spools = options.batch_rows > 0
     while True:
+        send = partial(send_read, session, options)
         try:
             return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
         except OldSchema:

@@ -1,0 +1,25 @@
+"""A node that has just started, or a replica, may not have a table yet."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pyrqlite import Connection, ProgrammingError
+from tests.transactions.clients import counting
+from tests.worlds import one_world
+
+world = one_world  # nothing here depends on how requests are carried
+
+
+@pytest.mark.parametrize(
+    ("level", "last"), [("weak", "strong"), ("auto", "strong"), ("none", "none")]
+)
+def test_the_level_that_decides_that_a_table_is_missing(
+    other: Connection, level: Any, last: str
+) -> None:
+    sent = counting(other)
+    with pytest.raises(ProgrammingError, match="no such table"):
+        other.execute("SELECT count(*) FROM missing", level=level)
+    assert sent.requests[-1].parameters["level"] == last
