@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from contextlib import suppress
 
 import pytest
@@ -166,9 +165,8 @@ def test_an_error_in_the_first_of_many_rows_is_the_same_later(
 
 
 def test_a_check_rests_on_a_parent_that_another_program_has_just_named(
-    one: Connection, other: Connection, server: RunningServer, monkeypatch: pytest.MonkeyPatch
+    one: Connection, other: Connection, server: RunningServer
 ) -> None:
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf)
     other.executescript(
         "PRAGMA foreign_keys = OFF; CREATE TABLE parent (id INTEGER PRIMARY KEY); "
         "CREATE TABLE child (n); INSERT INTO parent VALUES (1)"
