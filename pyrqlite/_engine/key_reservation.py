@@ -146,14 +146,18 @@ class KeyedRows(NamedTuple):
 
 
 class KeyTakenError(Exception):
-    """Another program has inserted a row with a reserved key: nothing was inserted."""
+    """Another program seems to have inserted a row with a reserved key: nothing was inserted."""
+
+    def __init__(self, error: DatabaseError) -> None:
+        super().__init__(str(error))
+        self.error = error
 
 
 def check_key_taken(keyed: KeyedRows, error: DatabaseError) -> None:
     """Raise KeyTakenError if an INSERT has failed because of a key that the driver has given to it."""
     text = str(error)
     if keyed.keys and (KEY_TAKEN in text or text == f"UNIQUE constraint failed: {keyed.column}"):
-        raise KeyTakenError from None
+        raise KeyTakenError(error) from None
 
 
 def with_keys(plan: WritePlan, rows: Rows, first: int) -> KeyedRows:

@@ -17,7 +17,7 @@ from pyrqlite._engine.schema import (
     schema_after,
 )
 from pyrqlite._engine.script_state import ScriptState
-from pyrqlite._engine.send_write import OldSchemaError
+from pyrqlite._engine.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
@@ -186,12 +186,13 @@ def write_script(
     needs_schema = any(map(depends_on_settings, statements, settings)) or any(
         each.kind is StatementKind.WRITE or each.verb == "DROP" for each in statements
     )
-    while True:
+    for _ in range(MOST_PREPARATIONS):
         stored = (yield from current_schema(session)) if needs_schema else None
         try:
             return (yield from _attempt(session, statements, settings, options, stored))
         except OldSchemaError:
             session.database.expire_schema()
+    raise schema_keeps_changing()
 
 
 def _attempt(

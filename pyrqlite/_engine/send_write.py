@@ -8,9 +8,9 @@ What the driver repeats, beyond a single request (which `_cluster/send.py` sends
                                                                 else: OutcomeUnknownError         never
     a driver's table is missing    no such table                creates it, sends again           once
     a client holds up all writes   the note of the write fails  waits, ends a hold that is old    for `lock_timeout`
-    the schema is newer            NewerError                   loads it, prepares again          always
+    the schema is newer            NewerError                   loads it, prepares again          49 times
     a table or column is missing   no such table, column        the same: the schema may be old   once
-    a reserved row key is taken    KeyTakenError                reserves others, prepares again   always
+    a reserved row key is taken    KeyTakenError                reserves others, prepares again   49 times
     a commit meets newer data      NewerError                   validates again, commits again    29 times
 
 The rows from "the schema is newer" on are repeated by `write.py`, `transaction/write.py` and `commit.py`.
@@ -46,6 +46,7 @@ from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol import without_foreign_keys
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
+from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._transport.io import Flow, Interrupted, RequestKind
 from pyrqlite.errors import (
@@ -58,6 +59,9 @@ from pyrqlite.errors import (
 )
 
 T = TypeVar("T")
+
+# To prepare a write again. SQLite does that as often if the schema keeps changing.
+MOST_PREPARATIONS = 50
 
 
 def send_write(
@@ -213,6 +217,13 @@ class NewerError(Exception):
 
 class OldSchemaError(NewerError):
     """A definition is not the one that a write was planned with: nothing was applied."""
+
+
+def schema_keeps_changing() -> DatabaseError:
+    """Return the error for a write whose schema was old at each attempt."""
+    error = statement_error("database schema has changed")  # programs compare the complete text
+    error.add_note("Other clients change it all the time. Nothing was written: write again.")
+    return error
 
 
 class _HeldError(Exception):

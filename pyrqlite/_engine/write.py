@@ -18,10 +18,12 @@ from pyrqlite._engine.schema import (
     note_schema_change,
 )
 from pyrqlite._engine.send_write import (
+    MOST_PREPARATIONS,
     NewerError,
     OldSchemaError,
     checked_notes,
     retry_missing_table,
+    schema_keeps_changing,
     send_write,
 )
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_repeatable
@@ -56,22 +58,24 @@ def write(
     if not rows:
         return Outcome(rowcount=0)
     database, is_schema_new = session.database, False
-    while True:
+    for _ in range(MOST_PREPARATIONS):
         try:
             plan = WritePlan.of(statement, (yield from current_schema(session)))
             return (yield from _attempt(session, plan, rows, options))
-        except KeyTakenError:
+        except KeyTakenError as taken:
             database.row_keys.clear()
+            failure = taken.error
         except NewerError:
             database.expire_schema()
-            is_schema_new = True
+            is_schema_new, failure = True, schema_keeps_changing()
         except ProgrammingError as error:
             # The driver may have added a name from an old schema. With a new one, it is the application's mistake.
             may_be_old = not is_schema_new and database.schema_cache.schema is not None
             if not (may_be_old and any(text in str(error) for text in _MISSING)):
                 raise
             database.expire_schema()
-            is_schema_new = True
+            is_schema_new, failure = True, error
+    raise failure
 
 
 def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:

@@ -50,6 +50,7 @@ _RULES = (
         19,
     ),
     _Rule(r"datatype mismatch", errors.IntegrityError, "SQLITE_MISMATCH", 20),
+    _Rule(r"^database schema has changed$", errors.OperationalError, "SQLITE_SCHEMA", 17),
     _Rule(r"string or blob too big", errors.DataError, "SQLITE_TOOBIG", 18),
     _Rule(
         rf"no such function: (?i:regexp|{_MATH})\b",

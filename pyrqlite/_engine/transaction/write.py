@@ -10,6 +10,7 @@ from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
 from pyrqlite._engine.schema import schema_from_results
+from pyrqlite._engine.send_write import MOST_PREPARATIONS
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.keys import assume_free, choose_keys
 from pyrqlite._engine.transaction.premises import Premise
@@ -49,17 +50,20 @@ def write_in(
     if not rows:
         return Outcome(rowcount=0)
     transaction.history.provisional.check(plan, rows)
-    while True:
+    for _ in range(MOST_PREPARATIONS):
         keyed = yield from choose_keys(session, transaction, plan, rows)
         try:
             outcome = yield from _attempt(session, transaction, plan, keyed, options)
             break
-        except KeyTakenError:
+        except KeyTakenError as taken:
+            failure = taken.error
             session.database.row_keys.clear()
             transaction.history.keys.forget_last()
         except IntegrityError:
             yield from transaction.check_consistent()
             raise
+    else:
+        raise failure
     if keyed.keys:
         assume_free(session, transaction, plan, keyed.keys)
     transaction.history.note_provisional(plan, rows)

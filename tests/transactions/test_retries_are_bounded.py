@@ -1,0 +1,69 @@
+"""The driver repeats nothing without end, even if a value of the program looks like one of its own errors."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+
+import pytest
+
+from pyrqlite import Connection, DatabaseError, OperationalError
+from pyrqlite._plan.definitions import Fingerprint
+from pyrqlite._plan.row_keys import KEY_TAKEN
+from pyrqlite._transport.io import Request
+from tests.transactions.clients import Connect, counting, query
+from tests.worlds import one_world
+
+world = one_world
+
+MARKERS = [
+    KEY_TAKEN,
+    "pyrqlite:definitions",
+    "pyrqlite:=",
+    "pyrqlite:abort",
+    "no such table: _pyrqlite_versions",
+    "no such table: _pyrqlite_queue",
+    "no such column: a",
+    "not leader",
+    "leadership lost while committing log",
+]
+# SQLite puts a path without $ into its message.
+INSERT = "INSERT OR IGNORE INTO t (a, b) VALUES (1, json_extract('{}', ?)), (2, NULL)"
+
+
+def limit_requests(connection: Connection) -> None:
+    carried = counting(connection)
+
+    def check(_: Request) -> None:
+        assert len(carried.requests) < 300
+
+    carried.before = check
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("marker", MARKERS)
+def test_a_value_that_looks_like_a_marker_gives_the_error_of_sqlite(
+    connect: Connect, one: Connection, marker: str, autocommit: bool
+) -> None:
+    one.execute("INSERT INTO t (a) VALUES (0)")  # from now on keys are reserved
+    one.commit()
+    with closing(sqlite3.connect(":memory:")) as oracle, pytest.raises(sqlite3.OperationalError):
+        oracle.execute("SELECT json_extract('{}', ?)", [marker])
+    connection = connect(autocommit=autocommit)
+    limit_requests(connection)
+    with pytest.raises(DatabaseError, match="JSON path"):
+        connection.execute(INSERT, [marker])
+    connection.commit()
+    assert query(connection, "SELECT a FROM t") == [(0,)]
+
+
+@pytest.mark.parametrize("call", [Connection.execute, Connection.executescript])
+def test_a_write_gives_up_if_the_schema_is_old_each_time(
+    other: Connection, monkeypatch: pytest.MonkeyPatch, call: Callable[[Connection, str], object]
+) -> None:
+    monkeypatch.setattr("pyrqlite._engine.schema.fingerprint", lambda *_: Fingerprint("1", ()))
+    limit_requests(other)
+    with pytest.raises(OperationalError, match="database schema has changed"):
+        call(other, "INSERT INTO plain VALUES (1, 2)")
+    assert query(other, "SELECT * FROM plain") == []
