@@ -11,6 +11,7 @@ import threading
 import time
 from dataclasses import replace
 
+from pyrqlite import _clock
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.send import logger
 from pyrqlite._engine.database import Database
@@ -52,7 +53,7 @@ def _keep(database: Database, options: Options) -> None:
     known: set[str] = set()
     awaited: set[str] = set()
     next_collection = 0.0
-    while not (queue.closed.wait(_ROUND_SECONDS) or queue.retire_keeper(_IDLE_SECONDS)):
+    while not (_clock.wait(queue.closed, _ROUND_SECONDS) or queue.retire_keeper(_IDLE_SECONDS)):
         before, known = known, queue.holders() | queue.abandoned
         awaited_before, awaited = awaited, queue.awaited()
         if not (old := before & known):

@@ -14,6 +14,7 @@ from pyrqlite._engine import own_writes
 from pyrqlite._engine.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
+from tests.fake_clock import FakeClock, installed_clock
 from tests.properties import SCALE
 from tests.rqlited import (
     NodeOptions,
@@ -106,33 +107,18 @@ def clean_process() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def no_earlier_writes(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Neither earlier tests nor a busy machine must decide what a read sends."""
+def no_earlier_writes() -> Iterator[None]:
+    """Earlier tests must not decide what a read sends."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(own_writes, "_last_writes", own_writes.LastWrites())
-        if not request.node.get_closest_marker("slow"):
-            patch.setattr(own_writes, "_RESTART_SECONDS", 1e6)
         yield
 
 
-@pytest.fixture(autouse=True)
-def young_transactions(request: pytest.FixtureRequest) -> Iterator[None]:
-    """A busy machine must not decide whether a commit reads again. Tests of that set the limit themselves."""
-    with pytest.MonkeyPatch.context() as patch:
-        if not request.node.get_closest_marker("slow"):
-            patch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 1e6)
-        yield
-
-
-@pytest.fixture(autouse=True)
-def no_lock_keeper(request: pytest.FixtureRequest) -> Iterator[None]:
-    """A busy machine must not decide whether a transaction is old enough for the keeper's requests."""
-    with pytest.MonkeyPatch.context() as patch:
-        if not request.node.get_closest_marker("slow"):
-            patch.setattr("pyrqlite._connection_base.start_keeper", lambda _: None)
-            for database in _databases.values():  # a connection that was left open keeps its thread
-                database.locks.retire_keeper(None)
-        yield
+@pytest.fixture
+def fake_clock() -> Iterator[FakeClock]:
+    """For tests that count requests, or that depend on the age of a transaction. It stands still."""
+    with installed_clock() as clock:
+        yield clock
 
 
 @pytest.fixture(scope="session")

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite._engine import database
-from pyrqlite._engine.transaction import commit
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
+from tests.fake_clock import FakeClock
 from tests.rqlited import NodeOptions, running_node
 from tests.servers import fresh
 
@@ -37,13 +37,13 @@ def url(shared_url: str) -> str:
 
 
 @pytest.fixture(autouse=True)
-def _long_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
+def _long_transactions(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """Each commit looks at its reads again, as it does after some milliseconds. The schema never expires."""
     monkeypatch.setattr(database, "_SCHEMA_SECONDS", math.inf)
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", -1.0)
+    fake_clock.be_slow()
 
 
 @pytest.fixture
-def short_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_transactions(fake_clock: FakeClock) -> None:
     """No commit does."""
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", math.inf)
+    fake_clock.be_fast()

@@ -17,7 +17,6 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._engine.local import file_freshness, node_file
 from pyrqlite._engine.local import read as local_read
-from pyrqlite._engine.transaction import commit
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
@@ -25,6 +24,7 @@ from rqlite_embedded import EmbeddedServer
 from tests.counts import catalog
 from tests.counts.catalog import Article, Maker
 from tests.counts.meter import Cost, is_logged, measure
+from tests.fake_clock import FakeClock
 from tests.plain_http import send_once
 from tests.transactions.clients import query
 from tests.worlds import replace_transport
@@ -109,9 +109,9 @@ def leader(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def lagging(url: str, leader: Connection, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
+def lagging(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Connection]:
     """A connection whose follower gets no more writes."""
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", math.inf)
+    fake_clock.be_fast()
     with ExitStack() as stack:
         follower = stack.enter_context(EmbeddedServer(None))
         connection = stack.enter_context(closing(pyrqlite.connect(url, level="none")))

@@ -9,7 +9,7 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._engine.local import file_freshness, node_file
 from pyrqlite._engine.local import read as local_read
-from pyrqlite._engine.transaction import commit
+from tests.fake_clock import FakeClock
 from tests.rqlited import RqlitedNode
 from tests.servers import fresh
 from tests.transactions.clients import Connect, connecting
@@ -23,13 +23,13 @@ CREATE INDEX line_t ON line (t);
 
 
 @pytest.fixture(autouse=True)
-def patience(monkeypatch: pytest.MonkeyPatch) -> None:
+def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """On a busy machine no time ends either, so that the file answers whatever it can."""
     monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e6)
     monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
     monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)  # tests share the file of a node
     monkeypatch.setattr(local_read, "_SECONDS", 60.0)
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 1e6)
+    fake_clock.be_fast()
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from typing import Any
 from unittest import mock
 
@@ -102,11 +101,9 @@ def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
         assert sum_after_increment() == 13  # so the rows were those of the workspace
 
 
+@pytest.mark.usefixtures("fake_clock")
 def test_commit_reports_another_count(one: Connection, other: Connection) -> None:
-    with (
-        mock.patch.object(Dependencies, "_show"),
-        mock.patch("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf),
-    ):
+    with mock.patch.object(Dependencies, "_show"):
         assert one.execute("UPDATE part SET n = 7").rowcount == 1
         other.execute("INSERT INTO part (id) VALUES (2)")
         with pytest.warns(RowcountWarning, match="2 rows.* was 1.*UPDATE part"):

@@ -8,6 +8,7 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, DatabaseError, SerializationError
+from tests.fake_clock import FakeClock
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 from tests.transactions.clients import counting, query
@@ -45,7 +46,7 @@ def filled(other: Connection) -> None:
 @pytest.mark.parametrize("before", ["", "CREATE TABLE own (x)"], ids=["first", "after DDL"])
 @pytest.mark.parametrize("sql", CASES)
 def test_only_another_result_is_a_conflict(
-    sql: str, before: str, one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    sql: str, before: str, one: Connection, other: Connection, fake_clock: FakeClock
 ) -> None:
     def run_beside(change: str) -> None:
         one.execute(before)
@@ -55,7 +56,7 @@ def test_only_another_result_is_a_conflict(
         other.execute(change)
         one.commit()
 
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 1e6)
+    fake_clock.be_fast()
     run_beside("REINDEX")  # it counts as a change of everything
     other.execute("DROP TABLE IF EXISTS own")
     with pytest.raises(SerializationError):

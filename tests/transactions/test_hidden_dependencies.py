@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import math
 from typing import Any
 
 import pytest
 
 from pyrqlite import Connection, NotSupportedError, SerializationError
 from pyrqlite._engine.prepare import prepare
+from tests.fake_clock import FakeClock
 from tests.transactions.clients import query
 from tests.worlds import one_world
 
@@ -76,9 +76,9 @@ CASES = {
 
 
 @pytest.fixture(autouse=True)
-def only_versions(monkeypatch: pytest.MonkeyPatch) -> None:
+def only_versions(fake_clock: FakeClock) -> None:
     """Else commits repeat old reads, whatever the version table says."""
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf)
+    fake_clock.be_fast()
 
 
 @pytest.mark.parametrize("case", CASES)

@@ -19,6 +19,7 @@ from pyrqlite._engine.session import send_repeatable
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Flow, Request, Response, Sleep
+from tests.fake_clock import FakeClock
 from tests.transactions.clients import Connect, query
 from tests.worlds import SYNC, World
 
@@ -207,9 +208,9 @@ def test_a_waiting_write_is_not_sent_again_and_again(
 
 
 def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
-    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+    one: Connection, connect: Connect, clock: Clock, fake_clock: FakeClock
 ) -> None:
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0)
+    fake_clock.be_slow()
     writer = connect(max_redirects=8)
     writer.execute("INSERT INTO u(id, name, n) VALUES (77, 'account', 100)")
     writer.commit()
@@ -253,9 +254,9 @@ def test_a_forked_process_leaves_the_hold_to_its_parent(
 
 
 def test_a_commit_looks_again_after_a_short_wait(
-    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
+    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock
 ) -> None:
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0)
+    fake_clock.be_slow()
     monkeypatch.setattr("pyrqlite._engine.send_write.time", SimpleNamespace(monotonic=lambda: 0))
     writer = connect(max_redirects=8)
     writer.execute("INSERT INTO u(id, name, n) VALUES (77, 'account', 100)")

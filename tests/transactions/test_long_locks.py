@@ -24,6 +24,7 @@ from pyrqlite._engine.transaction import lock_queue, locks
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, Sleep
+from tests.fake_clock import FakeClock
 from tests.rqlited import wait_until
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
@@ -53,7 +54,7 @@ def world() -> World:
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> Clock:
     made = Clock()
     times = SimpleNamespace(monotonic=lambda: made.now, perf_counter=lambda: made.now)
     times.time = time.time
@@ -298,7 +299,6 @@ def test_a_holder_that_nobody_waits_for_only_reads(one: Connection) -> None:
 def test_one_thread_answers_for_all_transactions(
     connect: Connect, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._connection_base.start_keeper", _lock_keeper.start_keeper)
     monkeypatch.setattr(_lock_keeper, "_ROUND_SECONDS", 0.01)
     before = set(threading.enumerate())
     holder = connect(max_redirects=11)
@@ -317,7 +317,6 @@ def test_one_thread_answers_for_all_transactions(
 @pytest.fixture
 def fast_keeper(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Let real threads keep the locks, and end them after the test. No waiter overtakes."""
-    monkeypatch.setattr("pyrqlite._connection_base.start_keeper", _lock_keeper.start_keeper)
     monkeypatch.setattr(_lock_keeper, "_ROUND_SECONDS", 0.01)
     monkeypatch.setattr(locks._LockTimer, "is_unanswered", lambda *_: False)
     monkeypatch.setattr(locks, "_CHALLENGE_PART", 0.01)

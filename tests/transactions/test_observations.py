@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.fake_clock import FakeClock
 from tests.transactions.clients import counting, query, without_assertions
 from tests.worlds import one_world
 
@@ -350,9 +351,9 @@ def test_what_changes_nothing_that_was_seen_is_no_conflict(
 
 
 @pytest.fixture
-def by_names_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def by_names_alone(fake_clock: FakeClock) -> None:
     """A slow transaction repeats its reads, which would hide a missing name."""
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", math.inf)
+    fake_clock.be_fast()
 
 
 @pytest.mark.usefixtures("by_names_alone")
@@ -431,8 +432,8 @@ def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: C
     assert [len(json.loads(request.body or b"")) for request in sent.requests] == [1, 1]
 
 
-def test_random_queries_need_no_luck(one: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0.0)
+def test_random_queries_need_no_luck(one: Connection, fake_clock: FakeClock) -> None:
+    fake_clock.be_slow()
     query(one, "SELECT key, random() FROM k UNION ALL SELECT 'a', random()")
     one.execute("INSERT INTO plain VALUES ('done', 1)")
     one.commit()

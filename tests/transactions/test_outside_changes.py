@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,8 +13,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
-from pyrqlite._engine.transaction import commit
 from pyrqlite._plan.definitions import fingerprint
+from tests.fake_clock import FakeClock
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
@@ -26,9 +25,9 @@ world = one_world  # nothing here depends on how requests are carried
 
 
 @pytest.fixture
-def shell(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[PlainClient]:
+def shell(server: RunningServer, fake_clock: FakeClock) -> Iterator[PlainClient]:
     """The other program. Commits do not repeat their reads first: the request itself has to notice it."""
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", math.inf)
+    fake_clock.be_fast()
     with PlainClient(server.url) as client:
         yield client
 
@@ -253,9 +252,9 @@ def test_a_read_by_an_old_schema_shows_no_phantom(
 
 
 def test_read_committed_compares_a_counter_that_is_found_by_name(
-    connect: Connect, shell: PlainClient, monkeypatch: pytest.MonkeyPatch
+    connect: Connect, shell: PlainClient, fake_clock: FakeClock
 ) -> None:
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 0)
+    fake_clock.be_slow()
     run(shell, "INSERT INTO u (name) VALUES ('invoice')")
     client = connect(isolation_level="READ COMMITTED")
     client.execute("UPDATE u SET n = n + 1 WHERE name = 'invoice'")
@@ -272,9 +271,9 @@ def test_the_clock_of_an_audit_table_hides_no_change(
     one: Connection,
     other: Connection,
     shell: PlainClient,
-    monkeypatch: pytest.MonkeyPatch,
+    fake_clock: FakeClock,
 ) -> None:
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 0)
+    fake_clock.be_slow()
     other.executescript("""
         INSERT INTO t VALUES (1, 0, '');
         CREATE TABLE audit (a, at DEFAULT CURRENT_TIMESTAMP);
@@ -335,9 +334,9 @@ def test_a_new_process_hides_no_restore_from_a_commit(
     shell: PlainClient,
     server: RunningServer,
     tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
+    fake_clock: FakeClock,
 ) -> None:
-    monkeypatch.setattr(commit, "_MAX_UNCHECKED_SECONDS", 0)
+    fake_clock.be_slow()
     other.execute("INSERT INTO t VALUES (1, 100, '')")
     other.admin.backup(tmp_path / "backup")
     other.execute("UPDATE t SET a = 50")

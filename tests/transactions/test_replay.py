@@ -12,6 +12,7 @@ from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
+from tests.fake_clock import FakeClock
 from tests.plain_http import send_once
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
@@ -20,15 +21,14 @@ from tests.worlds import one_world
 world = one_world  # nothing here depends on how requests are carried
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
 
-UNCHECKED = "pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS"
 BALANCE = "SELECT n FROM account WHERE id = ?"
 WITHDRAW = "UPDATE account SET n = n - 20 WHERE id = ?"
 TRANSFER = "UPDATE account SET n = n + iif(id = 1, -30, 30) WHERE id IN (1, 2)"
 
 
 @pytest.fixture(autouse=True)
-def _accounts(other: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(UNCHECKED, 1e9)
+def _accounts(other: Connection, fake_clock: FakeClock) -> None:
+    fake_clock.be_fast()
     other.executescript("""
         CREATE TABLE account (id INTEGER PRIMARY KEY, n INTEGER CHECK (n >= 0), note);
         CREATE VIEW poorest AS SELECT id FROM account ORDER BY n, id
@@ -77,9 +77,9 @@ def test_a_check_as_a_table_sees_own_writes(one: Connection, other: Connection) 
 
 @pytest.mark.parametrize("amount", [1, 60], ids=["count", "error"])
 def test_an_old_dry_run_on_an_untracked_table_is_repeated(
-    one: Connection, server: RunningServer, monkeypatch: pytest.MonkeyPatch, amount: int
+    one: Connection, server: RunningServer, fake_clock: FakeClock, amount: int
 ) -> None:
-    monkeypatch.setattr(UNCHECKED, 0)
+    fake_clock.be_slow()
     with suppress(IntegrityError):
         one.execute("UPDATE account SET n = n - ? WHERE id = 1 AND n > 0", (amount,))
     one.execute("INSERT INTO plain VALUES (1, 2)")
@@ -101,9 +101,9 @@ def test_an_old_dry_run_on_an_untracked_table_is_repeated(
 )
 @pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
 def test_clocks_and_random_numbers_are_no_conflict(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, sql: str
+    one: Connection, other: Connection, fake_clock: FakeClock, sql: str
 ) -> None:
-    monkeypatch.setattr(UNCHECKED, 0)
+    fake_clock.be_slow()
     other.executescript("""
         CREATE VIEW ages AS SELECT julianday('now') - n FROM account;
         CREATE TRIGGER touch AFTER UPDATE OF n ON account
@@ -275,9 +275,9 @@ def test_read_committed_gives_no_rowid_twice(
 
 
 def test_a_slow_increment_is_not_run_again(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    one: Connection, other: Connection, fake_clock: FakeClock
 ) -> None:
-    monkeypatch.setattr(UNCHECKED, 0)
+    fake_clock.be_slow()
     one.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
     with mock.patch.object(Sandbox, "run", side_effect=AssertionError):
@@ -294,10 +294,10 @@ def test_a_slow_increment_notices_other_programs(
     one: Connection,
     other: Connection,
     server: RunningServer,
-    monkeypatch: pytest.MonkeyPatch,
+    fake_clock: FakeClock,
     change: str,
 ) -> None:
-    monkeypatch.setattr(UNCHECKED, 0)
+    fake_clock.be_slow()
     other.executescript("UPDATE account SET note = id; CREATE UNIQUE INDEX notes ON account (note)")
     one.execute(WITHDRAW, (1,))
     assert one.execute("UPDATE account SET n = n - 20 WHERE note = 1").rowcount == 1

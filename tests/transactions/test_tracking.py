@@ -10,6 +10,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite._engine.transaction import tracking
 from pyrqlite._engine.transaction.history import History
+from tests.fake_clock import FakeClock
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 from tests.transactions.clients import query
@@ -80,10 +81,10 @@ def test_can_be_tracked_no_longer(other: Connection) -> None:
 
 
 def test_old_ones_are_looked_for(
-    one: Connection, other: Connection, outsider: Execute, monkeypatch: pytest.MonkeyPatch
+    one: Connection, other: Connection, outsider: Execute, fake_clock: FakeClock
 ) -> None:
     """Without triggers a change is seen if it is not younger than some milliseconds."""
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", 0.0)
+    fake_clock.be_slow()
     other.execute("INSERT INTO t VALUES (1, 1, 'x')")
     query(one, "SELECT a FROM t WHERE id = 1")
     one.execute("INSERT INTO plain VALUES (1, 1)")

@@ -8,6 +8,7 @@ import json
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.fake_clock import FakeClock
 from tests.plain_http import send_once
 from tests.servers import RunningServer, empty_database, fresh
 from tests.transactions.clients import query
@@ -17,9 +18,9 @@ world = one_world  # nothing here depends on how requests are carried
 
 
 @pytest.fixture(autouse=True)
-def commits_rely_on_notes(monkeypatch: pytest.MonkeyPatch) -> None:
+def commits_rely_on_notes(fake_clock: FakeClock) -> None:
     """Else they repeat reads that are older than that."""
-    monkeypatch.setattr("pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS", float("inf"))
+    fake_clock.be_fast()
 
 
 def plainly(url: str, *statements: str) -> None:

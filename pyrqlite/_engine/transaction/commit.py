@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from time import monotonic
 
+from pyrqlite import _clock
 from pyrqlite._engine.schema import (
     current_schema,
     expected_definitions,
@@ -88,7 +88,7 @@ class Commit:
         if history.age <= _MAX_UNCHECKED_SECONDS and not history.has_read_follower:
             return []
         # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
-        recently = monotonic() - _MAX_UNCHECKED_SECONDS
+        recently = _clock.now() - _MAX_UNCHECKED_SECONDS
         return [
             each
             for each in history.observations

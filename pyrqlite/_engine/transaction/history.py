@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence, Set
-from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
+from pyrqlite import _clock
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.deferred_copies import DeferredCopies
 from pyrqlite._engine.transaction.mode import Isolation
@@ -114,7 +114,7 @@ class History:
         self.schemas = UsedSchemas()
         # The only observation that may still have its rows.
         self._latest: Observation | None = None
-        # When the first observation was made, by `monotonic`.
+        # When the first observation was made, by `_clock.now`.
         self._began: float | None = None
         # The read set of the steps that are not kept any more, with the earliest time of each region.
         self._compacted: dict[Region, int] = {}
@@ -329,7 +329,7 @@ class History:
             observation.is_wide |= self.changes_schema  # others do not note new indexes or columns
         elif self.writes:
             observation.skipped = self._ever_written  # a copy for each read would take too long
-        self._began = self._began or monotonic()
+        self._began = self._began or _clock.now()
         self.observations.append(observation)
         self.keys.has_read_sequences |= SEQUENCES in observation.access.tables
         self._index_reads(observation)
@@ -354,7 +354,7 @@ class History:
             self._local[observation] = None
             self.observations.append(observation)
         if regions:
-            self._began = self._began or monotonic()
+            self._began = self._began or _clock.now()
             earlier = [observation.time] if observation.indexed else []
             observation.time = min([*earlier, *regions.values()])
             self.read_set.rely_on(regions)
@@ -369,7 +369,7 @@ class History:
 
     def renew_local_observations(self, time: int) -> None:
         """Note that the workspace gives the same results with the rows of this time."""
-        now = monotonic()
+        now = _clock.now()
         for observation in self._local:
             observation.time, observation.seen_at = time, now
         for region in set[Region]().union(*(each.indexed for each in self._local)):
@@ -423,7 +423,7 @@ class History:
     @property
     def age(self) -> float:
         """The seconds since the first observation."""
-        return 0.0 if self._began is None else monotonic() - self._began
+        return 0.0 if self._began is None else _clock.now() - self._began
 
     @property
     def is_consistent(self) -> bool:
@@ -439,7 +439,8 @@ class History:
 
     def _read_set(self) -> dict[Region, int]:
         times = {**self.read_set.times}
-        if len(times) > _MOST_REGIONS:
+        # Reads that are not kept could not be compared after a false conflict.
+        if len(times) > _MOST_REGIONS and not self._compacted:
             return dict.fromkeys((ANYTHING, EVERYTHING), min(times.values()))
         return times
 

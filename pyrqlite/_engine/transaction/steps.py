@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from hashlib import sha256
 from itertools import repeat
-from time import monotonic
 from typing import Any, Literal, NamedTuple
 
+from pyrqlite import _clock
 from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.transaction.provisional import Cells
 from pyrqlite._plan.access import Access, FindAccess
@@ -122,8 +122,8 @@ class Observation:
     _told: Digest | None = field(default=None, init=False)
     # The regions under which the history lists it: all that it has ever depended on.
     indexed: set[Region] = field(default_factory=set)
-    # When the server last gave this result, by `monotonic`.
-    seen_at: float = field(default_factory=monotonic)
+    # When the server last gave this result, by `_clock.now`.
+    seen_at: float = field(default_factory=lambda: _clock.now())
 
     def seal(self) -> Digest:
         """Give up the rows, and return their digest."""
@@ -183,14 +183,16 @@ class Observation:
         """Raise SerializationError if the results of `items` differ."""
         if len(results) < len(self.items) or not self._is_same(results):
             raise conflict(self.statement, self.reads)
-        self.seen_at = monotonic()
+        self.seen_at = _clock.now()
 
     def _is_same(self, results: Sequence[Result]) -> bool:
         if self.names is not None and _stems(self.names) != _stems(results[-2].columns or ()):
             return False
         try:
             return self.seal().matches(self.read(results))
-        except DatabaseError:
+        except DatabaseError as error:
+            if error.sqlite_errorname in (*NODE_ERRORS, "SQLITE_TOOBIG"):
+                raise  # it says nothing about the rows, and another attempt would meet it too
             return False
 
 
