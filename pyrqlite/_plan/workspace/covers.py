@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
-from pyrqlite._plan.columns import PLAIN, STORED, with_long_reals
+from pyrqlite._plan.columns import MAX_ARGUMENTS, PLAIN, STORED, with_long_reals
 from pyrqlite._plan.regions import key_partition, lookup_partitions
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -160,16 +160,31 @@ class Layout:
 
     def _pack(self, packing: str) -> str:
         rowid = fold(self.table.rowid_name or "")
-        values = (
+        values = [
             (PLAIN if name == rowid else packing).format(_strict(name)) for name in self.columns
-        )
-        return f"json_array({','.join(values)})"
+        ]
+        # The server puts U+FFFD in place of invalid UTF-8. So a stored one travels as an escape.
+        return f"replace({_json_array(values)},char(65533),'\\ufffd')"
 
     @cached_property
     def _size(self) -> str:
         """SQL for the bytes of a row, without the columns for numbers."""
         wide = (each for each in self.table.insertable if each.affinity not in ("INTEGER", "REAL"))
-        return "+".join(f"ifnull(octet_length({_strict(each.name)}),0)" for each in wide) or "0"
+        sizes = [f"ifnull(octet_length({_strict(each.name)}),0)" for each in wide]
+        # In one sum, more than 1,000 terms would be too deep for SQLite.
+        return "+".join(f"({'+'.join(group)})" for group in _groups(sizes)) or "0"
+
+
+def _groups(terms: Sequence[str]) -> list[Sequence[str]]:
+    return [terms[start : start + MAX_ARGUMENTS] for start in range(0, len(terms), MAX_ARGUMENTS)]
+
+
+def _json_array(values: Sequence[str]) -> str:
+    """Return SQL for a JSON array. One call cannot take all values of a wide row, so its parts are joined."""
+    *groups, last = [",".join(group) for group in _groups(values)]
+    # Without its last value and bracket, an array ends with a comma.
+    parts = [*(f"rtrim(json_array({group},0),'0]')" for group in groups), f"json_array({last})"]
+    return "||".join([parts[0], *(f"substr({part},2)" for part in parts[1:])])
 
 
 @lru_cache(512)

@@ -20,6 +20,8 @@ _OF_ONE_COVER = Limits(rows=2000, bytes=1 << 20)
 _OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
 _LARGEST_SCALE = 64
 LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_COVER))
+# For covers that have given results already. A plain read may have brought their rows, of any size.
+FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
 _CHARACTERS_AT_ONCE = 1 << 18
 # For a row that no write has asked for yet.
 IN_PASSING = Limits(rows=1, bytes=8192)
@@ -141,5 +143,5 @@ def _texts(cover: Cover, result: Result) -> list[str]:
     if None in texts:
         raise NeedsServer(f"it uses too many rows of {cover.table}, or too large ones")
     if any("\ufffd" in text for text in texts):
-        raise NeedsServer(f"a text in {cover.table} may not be valid UTF-8")
+        raise NeedsServer(f"a text in {cover.table} is not valid UTF-8")
     return texts

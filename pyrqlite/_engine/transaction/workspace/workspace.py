@@ -21,6 +21,7 @@ from pyrqlite._engine.transaction.steps import Digest, Write, conflict
 from pyrqlite._engine.transaction.workspace.changes import changed_tables
 from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
 from pyrqlite._engine.transaction.workspace.fetch import (
+    FOR_VALIDATION,
     ask_follower,
     fetch_item,
     limits_for,
@@ -38,7 +39,7 @@ from pyrqlite._engine.transaction.workspace.journal import (
 )
 from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
 from pyrqlite._engine.transaction.workspace.seeds import Fetched
-from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
+from pyrqlite._plan.workspace.covers import Cover, Limits, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.workspace.families import Family, families_of
 from pyrqlite._plan.workspace.plan import Shows, layouts_of
 from pyrqlite._plan.workspace.writes import redefined_table
@@ -452,7 +453,8 @@ class Workspace:
         """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
         session, read_set = self._session, self._history.read_set
         probes = [] if read_set.is_empty else [read_set.probe()]
-        items = [versions.CLOCK, *self._items(covers, len(covers)), *probes]
+        limits = limits_for(len(covers) or 1, self._scale)
+        items = [versions.CLOCK, *self._items(covers, limits), *probes]
         clock, *results = yield from self._send(items, covers)
         found = yield from unpack_covers(covers, results)
         time = self.time = session.database.clock.read(clock)
@@ -481,11 +483,8 @@ class Workspace:
         self._has_checked_schema = True
         return results
 
-    def _items(self, covers: Iterable[Cover], sharing: int) -> list[Item]:
-        limits, capabilities = (
-            limits_for(sharing or 1, self._scale),
-            self._session.database.capabilities,
-        )
+    def _items(self, covers: Iterable[Cover], limits: Limits) -> list[Item]:
+        capabilities = self._session.database.capabilities
         return [
             fetch_item(self._layouts[each.table], each, limits, capabilities) for each in covers
         ]
@@ -503,7 +502,7 @@ class Workspace:
 
     def refetch(self) -> list[Item]:
         """Return the statements whose results `revalidate` takes."""
-        return self._items(self._fetched, 1)
+        return self._items(self._fetched, FOR_VALIDATION)
 
     def revalidate(self, results: Sequence[Result], time: int) -> Flow[None]:
         """Run the journal on the covers of this time. Raises SerializationError if a result is another."""
