@@ -22,7 +22,7 @@ def measure() -> tuple[list[tuple[float, float]], float]:
     writes, killed = [], []
     with (
         LocalCluster() as cluster,
-        closing(pyrqlite.connect(cluster.url, autocommit=True, exactly_once=True)) as connection,
+        closing(pyrqlite.connect(cluster.url, autocommit=True)) as connection,
     ):
         connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
         leader = cluster.leader

@@ -37,7 +37,7 @@ def make_app(url: str) -> Starlette:
             yield
 
     def connect() -> aio.connection.Connecting:
-        return aio.connect(url, autocommit=True, exactly_once=True)
+        return aio.connect(url, autocommit=True)
 
     async def listed(request: Request) -> JSONResponse:
         async with connect() as connection:

@@ -41,8 +41,8 @@ def set_balance(connection: Connection, name: str, amount: int) -> None:
 
 
 def main(url: str, giver: str, taker: str, amount: str) -> None:
-    # With exactly_once a lost answer does no harm: the commit is repeated, and applied once.
-    with closing(pyrqlite.connect(url, exactly_once=True)) as connection:
+    # A lost answer does no harm: the commit is repeated, and applied once.
+    with closing(pyrqlite.connect(url)) as connection:
         left = transfer(connection, giver, taker, int(amount))
     print(f"{giver} has {left} left")
 

@@ -21,7 +21,8 @@ class Connection(connection.Connection):
     """A connection that applies each statement at once: programs for version 2 need not call commit().
 
     `scheme` is `http`, `https`, `:memory:` or a URL. `timeout` is in seconds; `connect_timeout` is its older name.
-    `options` takes the other options of `pyrqlite.connect`. If it is used after close(), it opens again.
+    `options` takes the other options of `pyrqlite.connect`, but `exactly_once` is False by default. If the
+    connection is used after close(), it opens again.
     """
 
     _cursor_class = Cursor
@@ -44,6 +45,8 @@ class Connection(connection.Connection):
         options.setdefault("autocommit", True)
         if scheme is not None:
             options["target" if ":" in scheme else "scheme"] = scheme
+        if "exactly_once=" not in (options.get("target") or ""):  # a URL may set it
+            options.setdefault("exactly_once", False)
         if user is not None and password is not None:
             options.update(user=user, password=password)
         seconds = None if self.timeout is None else float(self.timeout)

@@ -180,7 +180,7 @@ class Options(Generic[R]):
     exactly_once: bool = _option(
         "If the response to a write or commit is lost, send it again, and make sure that "
         "it is applied only once.",
-        False,
+        True,
         _boolean,
     )
     freeze: bool = _option(
@@ -242,7 +242,7 @@ class Options(Generic[R]):
     )
     exactly_once_retry: tenacity.Retrying | None = _cluster_option(
         "A tenacity policy for sending a write again with exactly_once. By default, the "
-        "driver tries for at least a minute and 5 times.",
+        "driver tries for about 10 seconds in total.",
         None,
     )
     row_factory: RowFactory[R] | None = _option(

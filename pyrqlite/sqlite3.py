@@ -57,7 +57,7 @@ def connect(
     `database` is the URL of a cluster (`http://host:4001`), or the path of a file, which a server in this process
     then uses. `timeout` is how many seconds a writer waits for others. `factory` may be a subclass of this module's
     `Connection`, or of the standard one. `check_same_thread` and `cached_statements` have no effect. `options` are
-    those of `pyrqlite.connect`; `exactly_once` is True by default.
+    those of `pyrqlite.connect`.
     """
     connection: Connection = _facade.with_stand_in(factory, _facade.OnCluster)(
         database,

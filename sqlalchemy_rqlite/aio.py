@@ -175,7 +175,7 @@ class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
         for without_effect in ("check_same_thread", "cached_statements"):
             options.pop(without_effect, None)
         timeout = options.pop("timeout", 5.0)
-        defaults = {"isolation_level": "", "exactly_once": True, "lock_timeout": timeout}
+        defaults = {"isolation_level": "", "lock_timeout": timeout}
         return super().connect(*arguments, **{**defaults, **options})
 
 

@@ -19,7 +19,7 @@ _WEEK = 7 * 24 * 3600
 
 
 def _write(url: str) -> None:
-    with closing(pyrqlite.connect(url, autocommit=True, exactly_once=True)) as connection:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.execute("UPDATE counter SET n = n + 1")
 
 

@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+# Well below the 30 seconds after which gunicorn kills a worker.
+EXACTLY_ONCE_SECONDS = 10.0
+
 
 def leader_retry() -> tenacity.Retrying:
     """Return a policy that waits up to 10 seconds for a leader. An election seldom takes more than 3."""
@@ -38,12 +41,12 @@ def leader_retry() -> tenacity.Retrying:
 
 
 def exactly_once_retry() -> tenacity.Retrying:
-    """Return a policy that tries for a minute, and at least five times, since one attempt may take as long."""
+    """Return a policy that sends a write again for 10 seconds."""
     import tenacity
 
     return tenacity.Retrying(
-        stop=tenacity.stop_all(tenacity.stop_after_attempt(5), tenacity.stop_after_delay(60)),
-        wait=tenacity.wait_random_exponential(multiplier=0.05, max=1),
+        stop=tenacity.stop_after_delay(EXACTLY_ONCE_SECONDS),
+        wait=tenacity.wait_random_exponential(multiplier=0.05, max=0.5),
         retry=tenacity.retry_if_exception_type(OutcomeUnknownError),
     )
 
@@ -143,4 +146,5 @@ def _shortened(
     if step.watch is not None:
         watch = step.watch
         step = step._replace(watch=lambda: with_deadline(watch(), end - clock(), clock))
-    return step._replace(request=request._replace(timeout=timeout, until=end))
+    until = end if request.until is None else min(request.until, end)  # deadlines can be nested
+    return step._replace(request=request._replace(timeout=timeout, until=until))

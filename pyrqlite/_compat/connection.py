@@ -84,8 +84,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
                 "autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL"
             )
         target = open_target(database, uri)
-        # A program for a file does not expect that the outcome of a write can be unknown.
-        options = {"exactly_once": True, "password": target.password, **options}
+        options = {"password": target.password, **options}
         if autocommit != LEGACY_TRANSACTION_CONTROL:
             isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either
         super().__init__(

@@ -3,7 +3,7 @@
 What the driver repeats, beyond a single request (which `_cluster/send.py` sends to other nodes):
 
     what happened                  how the driver learns it     what it does                      how often
-    the answer to a write is lost  no answer, bad gateway       with `exactly_once`: sends it     for a minute
+    the answer to a write is lost  no answer, bad gateway       with `exactly_once`: sends it     for 10 seconds
                                                                 again with its key
                                                                 else: OutcomeUnknownError         never
     a driver's table is missing    no such table                creates it, sends again           once
@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from pyrqlite._cluster.retry_policies import Retries
+from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
 from pyrqlite._engine.holds import wait_for_hold
 from pyrqlite._engine.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._engine.session import (
@@ -62,6 +62,10 @@ T = TypeVar("T")
 
 # To prepare a write again. SQLite does that as often if the schema keeps changing.
 MOST_PREPARATIONS = 50
+# It takes so long to notice a frozen node. If an attempt has waited longer, it was slow before the fault.
+_NOTICE_SECONDS = 5.0
+# An attempt gets so long even if the time is over: a cluster that has just answered can tell the outcome.
+_LAST_ATTEMPT_SECONDS = 1.0
 
 
 def send_write(
@@ -391,6 +395,8 @@ class IdempotentWrite:
         self._timeout = timeout
         self._keys = session.database.idempotency_keys
         self.is_lost = is_lost
+        # The retries of the write and those of its invalidation both count from here.
+        self._fault_began = time.monotonic() if is_lost else None
         self._attempts: list[Attempt] = []
 
     def send(self, request: _WriteRequest, key: IdempotencyKey) -> Flow[Answer]:
@@ -439,27 +445,37 @@ class IdempotentWrite:
 
         Once an answer was lost, every failure to get one leaves the outcome unknown.
         """
-        retries = Retries(self._session.cluster.once)
-        while (yield from retries.next()):
-            try:
-                if moves_clock:
-                    return (
-                        yield from _send_after_watermark(
-                            self._session, endpoint, items, self._timeout
-                        )
-                    )
-                return (
-                    yield from send_statements(
-                        self._session, endpoint, items, self._timeout, RequestKind.WRITE
-                    )
+        session, retries = self._session, None
+        while True:
+            sent_at = time.monotonic()
+            if moves_clock:
+                attempt = _send_after_watermark(session, endpoint, items, self._timeout)
+            else:
+                attempt = send_statements(
+                    session, endpoint, items, self._timeout, RequestKind.WRITE
                 )
+            try:
+                return (yield from self._in_time(attempt))
             except OperationalError as error:
                 if not self.is_lost and not isinstance(error, OutcomeUnknownError):
                     raise
                 self.is_lost = True
+                if self._fault_began is None:
+                    self._fault_began = max(sent_at, time.monotonic() - _NOTICE_SECONDS)
                 self._attempts += error.attempts
+                retries = retries or Retries(session.cluster.once, self._fault_began)
                 retries.failed(self._unknown(error))
-        raise AssertionError("a policy ends with an attempt or with an error")
+            yield from retries.next()
+
+    def _in_time(self, attempt: Flow[Answer]) -> Flow[Answer]:
+        """Return the attempt; after a fault, with the time that the default policy has left.
+
+        A policy is asked only between attempts, and one attempt may wait for a leader or for a frozen node.
+        """
+        if self._fault_began is None or self._session.options.exactly_once_retry is not None:
+            return attempt
+        left = self._fault_began + EXACTLY_ONCE_SECONDS - time.monotonic()
+        return with_deadline(attempt, max(left, _LAST_ATTEMPT_SECONDS), time.monotonic)
 
     def invalidate(self, key: IdempotencyKey) -> Flow[_Counts | None]:
         """Make the key invalid, so that no delayed request can apply the write.

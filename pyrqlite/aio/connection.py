@@ -55,9 +55,9 @@ class AsyncConnection(BaseConnection[R]):
 
     `async with connection` commits at the end, or rolls back after an error. The connection stays open.
 
-    If a write or a commit is cancelled after it was sent, it may have been applied. The next statement then raises
-    OutcomeUnknownError, once, and does not run. With `exactly_once` the driver finds out what happened, and raises
-    it only if the write was applied.
+    If a write or a commit is cancelled after it was sent, the driver finds out whether it was applied. If so, the
+    next statement raises OutcomeUnknownError, once, and does not run. With `exactly_once=False` it raises that
+    in both cases.
     """
 
     _cursor_class = AsyncCursor

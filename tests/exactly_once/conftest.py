@@ -31,7 +31,7 @@ class Bank:
         return self._stack.enter_context(Proxy(self._url, acts))
 
     def connect(self, proxy: Proxy, **options: Any) -> Connection:
-        options = {"timeout": 30.0, "autocommit": True, "exactly_once": True, **options}
+        options = {"timeout": 30.0, "autocommit": True, **options}
         return self._stack.enter_context(closing(self._world.connect(proxy.url, **options)))
 
     def rows(self) -> list[tuple[int, int]]:

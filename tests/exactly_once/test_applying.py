@@ -49,7 +49,7 @@ def invalidated(counts: str | None) -> Reply:
 
 def prepared(tries: int = 3, **options: Any) -> Session:
     """A session whose cluster has the table already, and knows the generation."""
-    made = session(exactly_once=True, **options)
+    made = session(**options)
     made.database.idempotency_keys.note_generation(1)
     made.cluster.once = tenacity.Retrying(
         stop=tenacity.stop_after_attempt(tries),
@@ -92,7 +92,7 @@ def paths(nodes: Nodes) -> list[str]:
 class TestSending:
     def test_without_the_option_nothing_is_added(self) -> None:
         nodes = Nodes(results(CHANGED))
-        answer = play(nodes, made=session())
+        answer = play(nodes, made=session(exactly_once=False))
         assert counts_of(answer) == [(1, 9)]
         assert [(s.request.target, s.statements) for s in nodes.sent] == [
             (f"{TARGET}&transaction&redirect", [WRITE])
@@ -214,7 +214,7 @@ class TestLostAnswers:
     def test_retry_is_the_same_request(self) -> None:
         nodes = Nodes(LOST, applied(CHANGED))
         assert counts_of(play(nodes)) == [(1, 9)]
-        assert nodes.sent[0].request == nodes.sent[1].request
+        assert nodes.sent[0].request == nodes.sent[1].request._replace(until=None)
         assert nodes.slept == [7]
 
     @pytest.mark.parametrize(

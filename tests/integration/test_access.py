@@ -143,9 +143,7 @@ class TestAuthentication:
             both.execute("INSERT INTO t(a) VALUES (1)")
         before = count()
         for user in ("reader", "writer", "nobody"):
-            connection = connect(
-                guarded.url, user=user, password=PASSWORD, autocommit=False, exactly_once=True
-            )
+            connection = connect(guarded.url, user=user, password=PASSWORD, autocommit=False)
 
             def work(connection: Connection = connection) -> None:
                 connection.execute("SELECT max(id) FROM t").fetchone()

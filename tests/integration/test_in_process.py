@@ -131,7 +131,7 @@ def test_file_that_is_damaged_while_it_is_open(connect: Connect, tmp_path: Path)
     connection.execute("CREATE TABLE t (a)")
     for name in ("kept", "kept-wal"):
         with (tmp_path / name).open("r+b") as file:
-            file.write(b"garbage " * 2000)
+            file.write(b"garbage " * 20_000)
     for _ in range(2):
         with pytest.raises(pyrqlite.OperationalError, match="not a database"):
             connection.execute("SELECT * FROM t")

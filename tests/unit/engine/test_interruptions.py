@@ -97,14 +97,14 @@ class Stopping:
         """Nothing is open."""
 
 
-def connection(transport: Stopping) -> pyrqlite.Connection:
-    made = pyrqlite.connect(host="h", autocommit=True, retry=attempts(1))
+def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
+    made = pyrqlite.connect(host="h", autocommit=True, retry=attempts(1), **options)
     made.session.cluster.transport = transport
     return made
 
 
 def test_interrupted_write_is_told_of_once() -> None:
-    made = connection(Stopping("/db/execute"))
+    made = connection(Stopping("/db/execute"), exactly_once=False)
     with pytest.raises(KeyboardInterrupt):
         made.execute("DELETE FROM t")
     made.session.cluster.transport = Stopping("/nowhere")
@@ -138,7 +138,7 @@ def test_error_that_is_not_the_drivers_is_an_interruption() -> None:
             except KeyboardInterrupt:
                 raise TimeLimit from None
 
-    made = connection(Limited("/db/execute"))
+    made = connection(Limited("/db/execute"), exactly_once=False)
     with pytest.raises(TimeLimit):
         made.execute("DELETE FROM t")
     made.session.cluster.transport = Stopping("/nowhere")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import chain, repeat
 from types import SimpleNamespace
 from typing import Any
 
@@ -31,12 +32,15 @@ from tests.unit.nodes import Answering, Nodes, applied, failed_request, options_
 SCHEMA = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").schema()
 ABORT = {"error": "bad JSON path: 'pyrqlite:abort'"}
 WROTE = {"last_insert_id": 1, "rows_affected": 1}
+KEY = {"rows_affected": 1}
+# A single write, between the statements that store its idempotency key and its counts.
+KEYED = (KEY, WROTE, KEY)
 UPDATE = "UPDATE t SET a = a + 1 WHERE id = 1"
 SECOND = "UPDATE t SET a = a * 2 WHERE id = 2"
 TRIED = applied(WROTE, ABORT)
 # The version table has a later time for something that the transaction has read.
-NEWER = results(WROTE, {"error": "bad JSON path: 'pyrqlite:schema'"})
-HELD = results(WROTE, {"error": "bad JSON path: 'pyrqlite:='"})
+NEWER = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:schema'"})
+HELD = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:='"})
 ROW = results({"columns": ["name"], "types": ["text"], "values": [["t!"]]})
 
 WAITING, NOBODY_WAITS = {"rows_affected": 1}, {"rows_affected": 0}
@@ -185,7 +189,7 @@ class TestCommit:
     def test_ends_the_hold_of_a_migration_only_when_it_is_old(
         self, made: Session, monkeypatch: pytest.MonkeyPatch, waited: int
     ) -> None:
-        clock = SimpleNamespace(monotonic=iter([0, waited]).__next__)
+        clock = SimpleNamespace(monotonic=chain([0], repeat(waited)).__next__)
         monkeypatch.setattr("pyrqlite._engine.send_write.time", clock)
         nodes = Nodes(HELD, results({}, {}), applied(WROTE))
         nodes.play(commit_open(made))
@@ -217,6 +221,14 @@ class TestCommit:
         assert isinstance(error, IntegrityError)
 
     def test_lost_answer(self, made: Session) -> None:
+        nodes = Nodes(AnswerLost("reset"), applied(WROTE))
+        nodes.play(commit_open(made))
+        assert nodes.sent[0].statements == nodes.sent[1].statements
+
+    def test_lost_answer_without_exactly_once(self) -> None:
+        made = session(SCHEMA, exactly_once=False)
+        Transaction.begin(made)
+        do(made, UPDATE, TRIED)
         assert isinstance(commit_failure(made, AnswerLost("reset")), OutcomeUnknownError)
         assert not made.has_conflicted
 
@@ -236,7 +248,7 @@ class TestOthersWhoWait:
         return found
 
     def test_in_another_process(self, made: Session) -> None:
-        Nodes(results(WROTE, WAITING, WROTE)).play(commit_open(made))
+        Nodes(results(KEY, WROTE, WAITING, WROTE)).play(commit_open(made))
         Transaction.begin(made)
         nodes = do(made, UPDATE, NOBODY_FIRST, TRIED)
         assert "INSERT INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
@@ -255,27 +267,27 @@ class TestOthersWhoWait:
 
     def test_in_this_process(self, made: Session) -> None:
         made.database.locks.join(frozenset({"t:1"}), "another")
-        Nodes(results(WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
+        Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert "t:1" in made.contended_names
 
     def test_nobody(self, made: Session) -> None:
         made.database.locks.join(frozenset({"t:2"}), "another")
-        Nodes(results(WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
+        Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert not made.contended_names
 
     @pytest.mark.parametrize(("times", "waits"), [(2, False), (3, True)])
     def test_who_had_to_look_again_often_waits_the_next_time(
         self, times: int, waits: bool, made: Session
     ) -> None:
-        newer = results(WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:schema'"})
+        newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:schema'"})
         rounds: list[Answering] = [newer, ROW, TRIED] * times
-        Nodes(*rounds, results(WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
+        Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert bool(made.contended_names) is waits
 
     def test_queue_that_somebody_has_dropped(self, made: Session) -> None:
         gone = {"error": "no such table: _pyrqlite_queue"}
-        created = results({}, {}, {}, {})
-        nodes = Nodes(results(WROTE, gone), created, results(WROTE, NOBODY_WAITS, WROTE))
+        created = applied()
+        nodes = Nodes(results(KEY, WROTE, gone), created, results(KEY, WROTE, NOBODY_WAITS, WROTE))
         nodes.play(commit_open(made))
 
 

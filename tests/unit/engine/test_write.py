@@ -126,12 +126,13 @@ class TestOneStatement:
             wrote("INSERT INTO t(a) VALUES (1)", None, applied(*[{}] * count))
 
     def test_schema_that_others_change_again_and_again(self) -> None:
-        newer = results({}, {"error": "bad JSON path: 'pyrqlite:schema'"})
+        newer = results({}, {}, {}, {"error": "bad JSON path: 'pyrqlite:schema'"})
         wrote("INSERT INTO t(a) VALUES (1)", None, newer, LOCAL, newer, LOCAL, DONE)
 
-    def test_lost_answer(self) -> None:
+    def test_lost_answer_without_exactly_once(self) -> None:
+        made = started(exactly_once=False)
         with pytest.raises(OutcomeUnknownError):
-            wrote("INSERT INTO t(a) VALUES (1)", None, AnswerLost("gone"))
+            wrote("INSERT INTO t(a) VALUES (1)", None, AnswerLost("gone"), made=made)
 
 
 class TestValues:
@@ -353,7 +354,7 @@ class TestManyRows:
 
 
 class TestQueue:
-    REPLIES = (results({}), applied(sequence_number=5))  # the first creates the version table
+    REPLIES = (applied(), applied(sequence_number=5))  # the first creates the driver's tables
 
     def test_flags(self) -> None:
         outcome, nodes = wrote("INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True)

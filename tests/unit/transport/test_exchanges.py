@@ -415,7 +415,7 @@ class TestNotSent:
 FORK = """
 import os, sys
 import pyrqlite
-url = sys.argv[1]
+url = sys.argv[1] + "?exactly_once=false"  # the server has the same answer to all requests
 connection = pyrqlite.connect(url, autocommit=True)
 connection.execute("REINDEX parent")
 child = os.fork()

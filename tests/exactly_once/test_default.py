@@ -1,0 +1,112 @@
+"""`exactly_once` is the default, except in the interface of version 2, and it gives up after about 10 seconds."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any
+
+import pytest
+import tenacity
+
+import pyrqlite
+from pyrqlite import OutcomeUnknownError, dbapi2, sqlite3
+from pyrqlite._engine.send_write import send_write
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.messages import Answer
+from pyrqlite._runner import run
+from pyrqlite._transport.io import AnswerLost, Request, Response
+from pyrqlite.node import Node
+from tests.unit.canned_writes import without_outside_changes  # noqa: F401
+from tests.unit.nodes import Answering, Nodes, applied, no_leader, session
+
+LOST = AnswerLost("the connection was reset")
+
+
+@pytest.mark.parametrize(
+    ("connect", "url", "options", "is_on"),
+    [
+        (pyrqlite.connect, "http://a", {}, True),
+        (pyrqlite.connect, "http://a?exactly_once=false", {}, False),
+        (sqlite3.connect, "http://a", {}, True),
+        (sqlite3.connect, "http://a?exactly_once=false", {}, False),
+        (dbapi2.connect, "http", {}, False),
+        (dbapi2.connect, "http://a", {}, False),
+        (dbapi2.connect, "http", {"exactly_once": True}, True),
+        (dbapi2.connect, "http://a?exactly_once=true", {}, True),
+    ],
+)
+def test_interfaces(
+    connect: Callable[..., Any], url: str, options: dict[str, Any], is_on: bool
+) -> None:
+    with closing(connect(url, **options)) as connection:
+        assert connection.options.exactly_once is is_on
+
+
+class Outage:
+    """A node with a clock of its own. `script` returns how many seconds a request takes, and its reply."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now = 0.0
+        self._monkeypatch = monkeypatch
+
+    def write(self, script: Callable[[Request], tuple[float, Answering]], **options: Any) -> Answer:
+        def send(node: Node, request: Request) -> Response:
+            seconds, reply = script(request)
+            if request.timeout is not None and seconds > request.timeout:
+                seconds, reply = request.timeout, LOST
+            self._sleep(seconds)
+            return Nodes(reply).send(node, request)
+
+        with self._monkeypatch.context() as patch:
+            patch.setattr(time, "monotonic", lambda: self.now)
+            made = session(retry=None, **options)
+            flow = send_write(made, ["DELETE FROM t"], EXECUTE, 60.0, (), begins_with_write=True)
+            return run(flow, send, self._sleep, Nodes().look)
+
+    def _sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+
+@pytest.fixture
+def outage(monkeypatch: pytest.MonkeyPatch) -> Outage:
+    return Outage(monkeypatch)
+
+
+@pytest.mark.parametrize("first", [0.1, 4.0])
+@pytest.mark.parametrize("later", [(0.1, LOST), (0.1, no_leader()), (100.0, LOST)])
+def test_gives_up_in_time(outage: Outage, first: float, later: tuple[float, Answering]) -> None:
+    with pytest.raises(OutcomeUnknownError):
+        outage.write(lambda _: later if outage.now else (first, LOST))
+    assert 10 <= outage.now < 12
+
+
+def test_invalidation_counts_too(outage: Outage) -> None:
+    refused = applied({"error": "CHECK constraint failed: n < 5"})
+
+    def script(request: Request) -> tuple[float, Answering]:
+        is_write = request.path == "/db/execute"
+        return 0.1, refused if is_write and outage.now > 8 else LOST
+
+    with pytest.raises(OutcomeUnknownError):
+        outage.write(script)
+    assert 10 <= outage.now < 12
+
+
+def test_time_of_a_slow_write_does_not_count(outage: Outage) -> None:
+    def script(_: Request) -> tuple[float, Answering]:
+        if not outage.now:
+            return 40.0, LOST
+        return 0.1, no_leader() if outage.now < 44 else applied({"rows_affected": 3})
+
+    assert outage.write(script).results[0].rows_affected == 3
+
+
+def test_policy_may_take_a_minute(outage: Outage) -> None:
+    a_minute = tenacity.Retrying(stop=tenacity.stop_after_delay(60), wait=tenacity.wait_fixed(1))
+
+    def script(_: Request) -> tuple[float, Answering]:
+        return (0.1, LOST) if outage.now < 50 else (20.0, applied({"rows_affected": 3}))
+
+    assert outage.write(script, exactly_once_retry=a_minute).results[0].rows_affected == 3
