@@ -209,7 +209,7 @@ class TestConnections:
         assert not Customer.objects.exists()
 
     def test_table_of_exactly_once_is_hidden(self, url: str) -> None:
-        use("default", url, exactly_once=True)
+        use("default", url)
         Customer.objects.create(name="ann")
         with connection.cursor() as cursor:
             cursor.execute("SELECT count(*) FROM _pyrqlite_slots")

@@ -41,11 +41,11 @@ class TestSilence:
         node.resume()
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (0,)
 
-    def test_writes(
+    def test_writes_without_exactly_once(
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, **transport)
+        connection = connect(node.url, **transport, exactly_once=False)
         connection.execute("CREATE TABLE t (a)")
         connection.executemany("INSERT INTO t VALUES (?)", [(0,)])  # asks whatever it has to know
         node.suspend()

@@ -78,7 +78,7 @@ def test_behind_a_proxy(
     url: str, world: World, sockets: list[socket.socket], sql: str, entries: int
 ) -> None:
     with Wire(int(url.rpartition(":")[2])) as wire:
-        found = cost(lambda: page(f"http://{wire.address}", sql, world, exactly_once=True), sockets)
+        found = cost(lambda: page(f"http://{wire.address}", sql, world), sockets)
     assert found == (10, entries, 0)
 
 

@@ -41,7 +41,7 @@ def random_program(seed: int, length: int = STEPS) -> Program:
             steps.append(random.choice([insert, *others])._replace(call="shell"))
         if random.random() < restore:
             steps.append(Step(client, "backup" if random.random() < 0.4 else "restore"))
-    options = (random.random() < share for share in (0.7, 0.1, 0.15, 0.4, 0.2))
+    options = (random.random() < share for share in (0.7, 0.1, 0.85, 0.4, 0.2))
     return Program(tuple(setup), tuple(steps), modes, *options)
 
 

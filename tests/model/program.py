@@ -80,7 +80,7 @@ class Program(NamedTuple):
     modes: tuple[Mode, ...]  # of each client
     fk: bool = True
     asyncio: bool = False
-    exactly_once: bool = False
+    exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
     is_slow: bool = False  # as if much time passed before each commit
 

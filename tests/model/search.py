@@ -78,7 +78,7 @@ class Checker(ExitStack):
             program, difference = smaller, found
             return True
 
-        keep(program._replace(asyncio=False, exactly_once=False, blocks=False))
+        keep(program._replace(asyncio=False, exactly_once=True, blocks=False))
         for _ in range(2):
             _shrink(program.steps, lambda steps: keep(program._replace(steps=steps)))
             _shrink(program.setup, lambda setup: keep(program._replace(setup=setup)))
