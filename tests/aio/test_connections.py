@@ -274,6 +274,10 @@ class TestLoops:
         assert asyncio.run(main()) == 1
 
 
+# For servers with one canned answer, or none: a write is then one request, and is never sent again.
+ONE_REQUEST = "exactly_once=false"
+
+
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
         served = answer(b'{"results":[{},{},{},{},{},{}]}')  # all but one are the driver's own
@@ -291,7 +295,7 @@ class TestSharing:
                 await connection.execute("REINDEX")
 
         with SocketServer(*[[served] * 20] * 8) as server:
-            asyncio.run(main(f"http://127.0.0.1:{server.port}"))
+            asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
             assert server.opened == 1
 
     def test_what_is_known_is_shared_with_the_other_world(self, url: str) -> None:
@@ -400,7 +404,7 @@ class TestEnds:
                 await connection.execute("SELECT 1")
 
         with SocketServer([no_response], [no_response]) as server:
-            asyncio.run(main(f"http://127.0.0.1:{server.port}"))
+            asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
 
     def test_node_that_closed_while_the_loop_slept(self) -> None:
         """A kept socket whose end the loop has not seen yet is not written to: the request goes by another."""
@@ -413,5 +417,5 @@ class TestEnds:
 
         served = answer(b'{"results":[{},{},{},{},{},{}]}')  # all but one are the driver's own
         with SocketServer([served], [served]) as server:
-            asyncio.run(main(f"http://127.0.0.1:{server.port}"))
+            asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
         assert len(server.received) == 2

@@ -81,9 +81,9 @@ class TestRebuild:
         )
         assert "limited_debt" in constraints
         assert [column.display_size for column in columns if column.name == "name"] == [90]
-        with pytest.raises(IntegrityError):
-            Customer.objects.create(name="ann")
         assert Customer.objects.create(name="cy").pk == 3
+        with pytest.raises(IntegrityError):  # it may use up a key
+            Customer.objects.create(name="ann")
 
     @pytest.mark.parametrize("autocommit", [True, False])
     def test_copies_once_beside_a_writer(
