@@ -29,6 +29,8 @@ from pyrqlite.errors import (
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Answering, Nodes, applied, failed_request, options_of, results, session
 
+pytestmark = pytest.mark.usefixtures("fake_clock")  # an old transaction would read again
+
 SCHEMA = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").schema()
 ABORT = {"error": "bad JSON path: 'pyrqlite:abort'"}
 WROTE = {"last_insert_id": 1, "rows_affected": 1}
