@@ -89,7 +89,7 @@ def _row_factory(
     description: tuple[tuple[Any, ...], ...] | None,
 ) -> RowFactory[Any] | None:
     """Return what converts the values of rows as Django's SQLite backend does; None if nothing is converted."""
-    found = [_converter(column[1]) for column in description or ()]
+    found = [_converter(str(column[1] or "")) for column in description or ()]
 
     def convert_row(cursor: object, row: tuple[Any, ...]) -> tuple[Any, ...]:
         return tuple(

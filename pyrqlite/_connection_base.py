@@ -52,6 +52,12 @@ class BaseConnection(Generic[R]):
 
     _cursor_class: ClassVar[type[BaseCursor]]
     _lock: Any
+    # The module of PEP 249 that it belongs to.
+    _interface = "pyrqlite"
+    _like_sqlite3 = False
+
+    #: Makes a value from the bytes of each text in a result, as in `sqlite3`. With `str`, they must be UTF-8.
+    text_factory: Callable[[bytes], Any] = str
 
     # PEP 249's optional extension: the errors as attributes.
     Warning = errors.Warning
@@ -66,6 +72,8 @@ class BaseConnection(Generic[R]):
     NotSupportedError = errors.NotSupportedError
 
     def __init__(self, options: Options[R]) -> None:
+        # Pools such as DBUtils take the first module with a `connect`, from this one upwards, for the driver.
+        self.__module__ = self._interface
         self.options = resolve(options)
         self.messages: list[tuple[type[BaseException], BaseException]] = []
         self.row_factory: RowFactory[R] | None = options.row_factory
@@ -88,6 +96,14 @@ class BaseConnection(Generic[R]):
             is_alive=lambda: (connection := reference()) is not None and connection._is_usable(),
             start_keeper=start_keeper,
         )
+
+    def use_sqlite3_interface(self) -> None:
+        """Have foreign keys off, and the `lastrowid` and the type codes of `sqlite3`.
+
+        :meta private:
+        """
+        self._like_sqlite3 = self.session.has_sqlite3_interface = True
+        self.session.state.foreign_keys = False
 
     def _is_usable(self) -> bool:
         """Return whether the program can still call this connection."""

@@ -8,30 +8,33 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
 from functools import lru_cache
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, overload
 
 from pyrqlite._engine.execute import execute, execute_many
-from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.outcome import ConnectionState, PendingRowid
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.session import CallOptions, Outcome, pending_writes
 from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
 from pyrqlite._plan.determinism.freeze import unknown_state
+from pyrqlite._plan.packed_read import check_texts
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.events import listeners, note_statement
 from pyrqlite.row import R, RowFactory
-from pyrqlite.types import Converter, column_name, convert, converter_for
+from pyrqlite.types import Converter, TypeCode, column_name, convert, converter_for
 
 if TYPE_CHECKING:
     from typing import Self
 
     from pyrqlite._connection_base import BaseConnection
 
-Description = tuple[tuple[str, str | None, None, None, None, None, None], ...]
+Description = tuple[tuple[str, TypeCode | None, None, None, None, None, None], ...]
 
 
 class StatementOptions(TypedDict, total=False):
@@ -56,11 +59,16 @@ class BaseCursor(Generic[R]):
     _connection: BaseConnection
     # If the result is a stream, the rows after `_rows`.
     _batches: Batches | None = None
+    # With the interface of `sqlite3`: the connection after the last `execute`, if `_rowid` may not tell its rowid.
+    _state: ConnectionState | None = None
+    # The statement ran with a `text_factory`, so its texts may not be UTF-8.
+    _has_raw_texts = False
 
     def __init__(self, connection: BaseConnection, options: CallOptions | None = None) -> None:
         self._connection = connection
         self._defaults = options or connection.defaults
         self._closed = False
+        self._like_sqlite3 = connection._like_sqlite3
         self._rows: Sequence[Any] | None = None
         self._position = 0
         self._columns: list[tuple[str, str]] | None = None
@@ -90,7 +98,7 @@ class BaseCursor(Generic[R]):
             )
         else:
             outcome = yield from execute(session, operation, parameters, options_of_call)
-        self._set_result(outcome)
+        self._show(outcome)
         return self
 
     def _executemany(
@@ -120,7 +128,12 @@ class BaseCursor(Generic[R]):
         if listeners:
             note_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
-        self._rows, self._position, self.rowcount, self._rowid = None, 0, -1, None
+        self._rows, self._position, self.rowcount = None, 0, -1
+        if not self._like_sqlite3:
+            self._rowid = None
+        if not self._connection.closed:
+            self._has_raw_texts = self._connection.text_factory is not str
+            self._connection.session.has_text_factory = self._has_raw_texts
         self._columns = self._description = self._names = None
         if self._batches is not None:
             self._batches.close()
@@ -171,31 +184,43 @@ class BaseCursor(Generic[R]):
     def description(self) -> Description | None:
         """Return for each column its name and declared type (in lower case; None for expressions), and five None.
 
-        Return None if the last statement returned no rows.
+        With the interface of `sqlite3` the type is always None. Return None if the last statement returned no rows.
         """
         if self._description is None and self._columns is not None:
-            self._description = _describe(tuple(self._columns), self._detect_types)
+            self._description = _describe(
+                tuple(self._columns), self._detect_types, not self._like_sqlite3
+            )
         return self._description
 
     @property
     def lastrowid(self) -> int | None:
         """The rowid that the last statement has made; None if it has made none.
 
+        With the interface of `sqlite3`, it is then the last rowid of the connection.
+
         In a transaction this takes a request if SQLite chooses the rowid at the commit: for an upsert, or a table
         without an INTEGER PRIMARY KEY. Raises NotSupportedError if the rowid is not known.
         """
         rowid = self._rowid
-        if not isinstance(rowid, PendingRowid):
-            return rowid
-        if not rowid.is_known:
-            self._find_rowid(rowid)
-        if not rowid.is_known:
-            raise unknown_state("last_insert_rowid")
-        return rowid.value
+        if isinstance(rowid, PendingRowid):
+            if not rowid.is_known:
+                self._find_rowid(rowid)
+            if not rowid.is_known:
+                raise unknown_state("last_insert_rowid")
+            rowid = rowid.value
+        return self._earlier_rowid(self._state) if rowid is None and self._state else rowid
 
     @lastrowid.setter
     def lastrowid(self, rowid: int | None) -> None:
-        self._rowid = rowid
+        self._rowid, self._state = rowid, None
+
+    def _earlier_rowid(self, state: ConnectionState) -> int | None:
+        """Return the last rowid of the connection; None if it is not known. Libraries ask after every statement."""
+        pending = state.pending_rowid
+        if pending is not None and not (pending.is_known or self._connection.closed):
+            with suppress(NotSupportedError):  # an asyncio cursor cannot ask
+                self._find_rowid(pending)
+        return state.last_insert_rowid
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
         """Ask the server for a rowid. Only a blocking cursor can."""
@@ -237,6 +262,8 @@ class BaseCursor(Generic[R]):
             return None
         row = rows[self._position]
         self._position += 1
+        if self._has_raw_texts or self._connection.text_factory is not str:
+            [row] = self._with_texts([row])
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchmany(self, size: int | None = None) -> list[R]:
@@ -276,9 +303,8 @@ class BaseCursor(Generic[R]):
 
         if self._batches is not None:
             self._buffer(self._batches, math.inf)
-        rows = self._result()[self._position :]
-        columns = [(column[0], column[1]) for column in self.description or ()]
-        return arrow_stream(columns, rows).__arrow_c_stream__(requested_schema)
+        rows = self._with_texts(list(self._result()[self._position :]))
+        return arrow_stream(self._declared_types(), rows).__arrow_c_stream__(requested_schema)
 
     def scroll(self, value: int, mode: str = "relative") -> None:
         """Move to another row: `value` is an offset, or with the mode `absolute` an index.
@@ -328,6 +354,11 @@ class BaseCursor(Generic[R]):
     def _convert_batch(self, rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
         return list(self._convert(Outcome(self._columns, rows)))
 
+    def _declared_types(self) -> list[tuple[str, str | None]]:
+        """Return the name of each column, and its declared type or None."""
+        pairs = zip(self.description or (), self._columns or (), strict=True)
+        return [(described[0], declared or None) for described, (_, declared) in pairs]
+
     def _check_open(self) -> None:
         if self._closed:
             raise ProgrammingError("Cannot operate on a closed cursor.")
@@ -335,15 +366,27 @@ class BaseCursor(Generic[R]):
     def _result(self) -> Sequence[Any]:
         if self._rows is None:
             self._check_open()
-            raise ProgrammingError(
-                "there is no result: the last statement returned no rows; execute a query, or add RETURNING"
+            raise ProgrammingError(  # JupySQL looks for these first words
+                "no results to fetch: the last statement returned no rows; execute a query, or add RETURNING"
             )
         return self._rows
 
+    def _show(self, outcome: Outcome) -> None:
+        """Show the outcome of `execute`. In `sqlite3` only that sets `lastrowid`, to the last of the connection."""
+        if self._like_sqlite3 and not self._connection.closed:
+            state = self._connection.session.state
+            self._rowid, self._state = outcome.pending_rowid or outcome.lastrowid, None
+            if state.pending_rowid is not None:
+                self._state = copy(state)
+            elif self._rowid is None:
+                self._rowid = state.last_insert_rowid
+        self._set_result(outcome)
+
     def _set_result(self, outcome: Outcome) -> None:
-        """Show the outcome of a statement."""
+        """Show the count and the rows of a statement."""
         self.rowcount = outcome.rowcount
-        self._rowid = outcome.pending_rowid or outcome.lastrowid
+        if not self._like_sqlite3:
+            self._rowid = outcome.pending_rowid or outcome.lastrowid
         if outcome.columns is None:
             return
         detect_types = self._connection.options.detect_types
@@ -358,15 +401,47 @@ class BaseCursor(Generic[R]):
         """Return the rows of an outcome, with the values that the converters make."""
         return _converted(outcome, self._detect_types) if self._detect_types else outcome.rows
 
+    def _converters(self) -> Sequence[Converter | None]:
+        """Return the converter of each column, or None."""
+        return [converter_for(*column, self._detect_types) for column in self._columns or ()]
+
+    def _with_texts(self, rows: list[Any]) -> list[Any]:
+        """Return rows with the values that `text_factory` makes. It does not get what a converter has made."""
+        decode = self._connection.text_factory
+        if decode is str:
+            if self._has_raw_texts:
+                check_texts(rows, self.column_names)
+            return rows
+        converters = self._converters()
+        return [
+            tuple(
+                decode(value.encode(errors="surrogateescape"))
+                if converter is None and isinstance(value, str)
+                else value
+                for value, converter in zip(row, converters, strict=True)
+            )
+            for row in rows
+        ]
+
     def _make_rows(self, rows: list[Any]) -> list[R]:
-        factory = self.row_factory
+        rows, factory = self._with_texts(rows), self.row_factory
         return rows if factory is None else [factory(self, row) for row in rows]
 
 
 @lru_cache(maxsize=256)  # ORMs ask after each statement
-def _describe(columns: tuple[tuple[str, str], ...], detect_types: int) -> Description:
+def _describe(
+    columns: tuple[tuple[str, str], ...], detect_types: int, has_types: bool
+) -> Description:
     return tuple(
-        (column_name(name, detect_types), declared or None, None, None, None, None, None)
+        (
+            column_name(name, detect_types),
+            TypeCode(declared) if declared and has_types else None,
+            None,
+            None,
+            None,
+            None,
+            None,
+        )
         for name, declared in columns
     )
 

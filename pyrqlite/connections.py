@@ -26,6 +26,7 @@ class Connection(connection.Connection):
     """
 
     _cursor_class = Cursor
+    _interface = "pyrqlite.dbapi2"
 
     def __init__(
         self,

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
 from pyrqlite import cursor, row
+from pyrqlite._plan.packed_read import check_texts
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite.errors import NotSupportedError, ProgrammingError, warn
@@ -126,6 +127,11 @@ class Cursor(cursor.Cursor):
         if self._rowid is None:
             self._rowid = lastrowid
         self._names = tuple(name for name, _ in outcome.columns or ())  # with their [type]
+
+    def _with_texts(self, rows: list[Any]) -> list[Any]:
+        if self._has_raw_texts:  # version 2 did not look at `text_factory`
+            check_texts(rows, self.column_names)
+        return rows
 
     def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
         found = [column_converter(*column, self._detect_types) for column in outcome.columns or ()]

@@ -7,6 +7,7 @@ import decimal
 import sqlite3
 import time
 import uuid
+from collections import UserString
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
@@ -65,6 +66,13 @@ def TimestampFromTicks(ticks: float) -> datetime.datetime:
     return Timestamp(*time.localtime(ticks)[:6])
 
 
+class TypeCode(UserString):
+    """A declared type in `cursor.description`, in lower case. It is equal to its text, which `str()` returns.
+
+    It is not a `str`, since polars would convert the values to that type. In SQLite they may have any other.
+    """
+
+
 class TypeObject:
     """Equal to the type codes in `cursor.description` (declared types, in lower case) that it stands for."""
 
@@ -75,7 +83,9 @@ class TypeObject:
     def __eq__(self, other: object) -> bool:
         if isinstance(other, TypeObject):
             return self is other
-        return isinstance(other, str) and any(part in other.lower() for part in self._parts)
+        return isinstance(other, str | TypeCode) and any(
+            part in other.lower() for part in self._parts
+        )
 
     def __hash__(self) -> int:
         return hash(self._name)
@@ -172,7 +182,9 @@ def convert(value: Value, converter: Converter) -> Any:
     """Give `value` to a converter in the form that `sqlite3` gives it: bytes."""
     if value is None:
         return None
-    return converter(value if isinstance(value, bytes) else str(value).encode())
+    return converter(
+        value if isinstance(value, bytes) else str(value).encode(errors="surrogateescape")
+    )
 
 
 def _to_date(value: bytes) -> datetime.date:

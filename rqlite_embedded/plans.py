@@ -115,7 +115,7 @@ def wrap_as_blobs(sql: str, width: int) -> str:
         f"CASE typeof({name}) WHEN 'text' THEN CAST({name} AS BLOB) ELSE {name} END"
         for name in names
     ]
-    body = sql.rstrip(_BLANKS + ";")
+    body = sql.strip(_BLANKS + ";")
     return f"WITH q({','.join(names)}) AS (\n{body}\n) SELECT {','.join(kinds + values)} FROM q"
 
 

@@ -176,7 +176,9 @@ class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
             options.pop(without_effect, None)
         timeout = options.pop("timeout", 5.0)
         defaults = {"isolation_level": "", "lock_timeout": timeout}
-        return super().connect(*arguments, **{**defaults, **options})
+        connection = super().connect(*arguments, **{**defaults, **options})
+        connection.driver_connection.use_sqlite3_interface()
+        return connection
 
 
 dialect = RqliteDialect_aiopyrqlite

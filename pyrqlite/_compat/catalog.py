@@ -21,14 +21,17 @@ _LISTS = {
 }
 
 
-def as_in_file(statement: Statement, path: str | None) -> str | None:
-    """Return SQL that tells what a statement would tell of a file; None if it does. `path` is a redirected file."""
+def as_in_file(statement: Statement, path: str | None, has_keys: bool) -> str | None:
+    """Return SQL that tells what a statement would tell of a file; None if it does.
+
+    `path` is a redirected file. `has_keys` says whether the connection has foreign keys on.
+    """
     if isinstance(statement.tree, tree.CreateView | tree.CreateTrigger):  # their text is stored
         return None
-    return _cached(statement, path) if statement.recurs else _rewrite(statement, path)
+    return (_cached if statement.recurs else _rewrite)(statement, path, has_keys)
 
 
-def _rewrite(statement: Statement, path: str | None) -> str | None:
+def _rewrite(statement: Statement, path: str | None, has_keys: bool) -> str | None:
     match statement.tree:
         case tree.Pragma(name, argument) if name.folded == "table_list":
             table = "" if argument is None else quote_text(argument)
@@ -40,7 +43,9 @@ def _rewrite(statement: Statement, path: str | None) -> str | None:
             return _databases(path)
     edits = [edit for select in statement.tree.walk(tree.Select) for edit in _filters(select)]
     if path is not None:
-        edits += _replace_databases(statement.tree, path)
+        edits += _replace(statement.tree, "pragma_database_list", _databases(path))
+    if not has_keys:
+        edits += _replace(statement.tree, "pragma_foreign_keys", "SELECT 0 AS foreign_keys")
     return rewrite(statement, edits).text + " FOR UPDATE" * statement.locks if edits else None
 
 
@@ -52,12 +57,12 @@ def _databases(path: str) -> str:
     return f"SELECT 0 AS seq, 'main' AS name, {quote_text(path)} AS file"
 
 
-def _replace_databases(root: tree.Node, path: str) -> Iterator[Edit]:
+def _replace(root: tree.Node, name: str, query: str) -> Iterator[Edit]:
     for source in root.walk(tree.Source):
         table = source.relation
-        if isinstance(table, tree.Table) and table.name.folded == "pragma_database_list":
-            alias = "" if source.alias else " AS pragma_database_list"
-            yield Edit(table.start, table.stop, f"({_databases(path)}){alias}")
+        if isinstance(table, tree.Table) and table.name.folded == name:
+            alias = "" if source.alias else f" AS {name}"
+            yield Edit(table.start, table.stop, f"({query}){alias}")
 
 
 def _filters(select: tree.Select) -> Iterator[Edit]:

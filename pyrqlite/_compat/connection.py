@@ -21,6 +21,8 @@ from pyrqlite._compat.paths import DatabaseName, open_target
 from pyrqlite._compat.standard import StandardConnection, init_connection
 from pyrqlite._compat.total_changes import TotalChanges
 from pyrqlite._compat.workspace import Copies
+from pyrqlite._engine.execute import execute
+from pyrqlite._engine.settings import configure_foreign_keys
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import Parameters
@@ -59,6 +61,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     """The driver's connection, with the methods that only `sqlite3` has."""
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
+    _interface = "pyrqlite.sqlite3"
     # These hide those of the C part.
     row_factory: Any = None
     text_factory: Callable[[bytes], Any] = str
@@ -106,7 +109,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         self._config = {**_HARMLESS}
         if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
-        self.session.has_sqlite3_interface = True
+        self.use_sqlite3_interface()
 
     def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
         """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
@@ -215,9 +218,8 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
 
     def _tables(self, pattern: str) -> list[str]:
         query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name LIKE ? AND name NOT GLOB ?"
-        cursor = pyrqlite.Cursor(self)
-        cursor.row_factory = None
-        return [name for [name] in cursor.execute(query, (pattern, f"{INTERNAL_PREFIX}*"))]
+        flow = execute(self.session, query, (pattern, f"{INTERNAL_PREFIX}*"), self.defaults)
+        return [name for [name] in self.run(flow).rows]
 
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the database as the bytes of a SQLite file.
@@ -265,7 +267,9 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
             Raises NotSupportedError if the server would have to change, and ValueError if there is no such option.
             """
             enable = bool(enable)
-            if op in _PRAGMAS:
+            if op == _FOREIGN_KEYS:
+                self.run(configure_foreign_keys(self.session, enable, self.defaults))
+            elif op in _PRAGMAS:
                 pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]} = {enable:d}")
             elif op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
                 self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL] = enable

@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite._compat.catalog import as_in_file
 from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.standard import StandardCursor, describe, init_cursor
-from pyrqlite._compat.values import adapted, converted
+from pyrqlite._compat.values import adapted, converted, converters_of
 from pyrqlite._compat.workspace import LocalRun, used_function
 from pyrqlite._engine.prepare import adapt_row, adapt_rows
 from pyrqlite._engine.session import CallOptions, Outcome
@@ -25,6 +25,7 @@ from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
+from pyrqlite.types import Converter
 
 if TYPE_CHECKING:
     from pyrqlite._compat.connection import Connection
@@ -49,14 +50,11 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
     ) -> Flow[Self]:
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
-        lastrowid = self._rowid
         self._begin(operation, options)
         statement = parse(operation)
         self._connection._call_trace(operation)
         parameters = adapted(statement.placeholders, parameters)
         yield from self._watched(statement, partial(self._run, operation, parameters, options))
-        if lastrowid is not None and statement.verb not in ("INSERT", "REPLACE"):
-            self._rowid = lastrowid  # in `sqlite3` it stays until the next INSERT
         return self
 
     def _executemany(
@@ -92,7 +90,8 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
         is_hidden = yield from self._check(statement)
         name = yield from used_function(connection.session, statement, connection._functions)
         if name is None and not is_hidden:
-            text = as_in_file(statement, connection._path) or text
+            has_keys = bool(connection.session.state.foreign_keys)
+            text = as_in_file(statement, connection._path, has_keys) or text
             run = partial(super()._execute, text, parameters, options)
             if options.get("queue", self._defaults.queue):
                 yield from run()
@@ -109,7 +108,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
         if options_of_call.batch_rows:
             self._batches = Batches(options_of_call.batch_rows, outcome.rows)
             outcome.rows = ()
-        self._set_result(outcome)
+        self._show(outcome)
 
     def _run_many(
         self, write: Statement, rows: Iterable[Any], options: Mapping[str, Any], progress: Progress
@@ -188,17 +187,14 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
     def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
         return converted(outcome, self._detect_types) if self._detect_types else outcome.rows
 
+    def _converters(self) -> Sequence[Converter | None]:
+        return converters_of(self._columns or (), self._detect_types)
+
     def fetchone(self) -> Any:
         """Return the next row, or None if there is none."""
         return next(iter(self.fetchmany(1)), None)
 
     def _make_rows(self, rows: list[Any]) -> list[Any]:
-        decode = self._connection.text_factory
-        if decode is not str:
-            rows = [
-                tuple(decode(value.encode()) if isinstance(value, str) else value for value in row)
-                for row in rows
-            ]
         if rows and self.row_factory is not None and self._described != self.column_names:
             describe(self, self.column_names)
             self._described = self.column_names

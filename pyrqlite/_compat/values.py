@@ -44,13 +44,20 @@ def _adapt(values: Sequence[Any]) -> tuple[Any, ...]:
     return tuple(found)
 
 
+def converters_of(
+    columns: Sequence[tuple[str, str]], detect_types: int
+) -> list[types.Converter | None]:
+    """Return for each column the converter that `detect_types` asks for, or None."""
+    known: Mapping[str, types.Converter] = {**types.converters, **converters}
+    return [
+        next(filter(None, map(known.get, types.converter_names(*column, detect_types))), None)
+        for column in columns
+    ]
+
+
 def converted(outcome: Outcome, detect_types: int) -> Sequence[tuple[Any, ...]]:
     """Return the rows of an outcome after the converters that `detect_types` asks for."""
-    known: Mapping[str, types.Converter] = {**types.converters, **converters}
-    found = [
-        next(filter(None, map(known.get, types.converter_names(*column, detect_types))), None)
-        for column in outcome.columns or ()
-    ]
+    found = converters_of(outcome.columns or (), detect_types)
     if not any(found):
         return outcome.rows
     return [tuple(map(_convert, row, found)) for row in outcome.rows]

@@ -21,7 +21,7 @@ from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.overrides import operations_in, used_override
-from pyrqlite._plan.packed_read import unpack_rows
+from pyrqlite._plan.packed_read import check_texts, unpack_rows
 from pyrqlite._plan.plan import plan
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._sql import tree
@@ -194,6 +194,8 @@ class LocalRun:
         found = []
         if fetch is not None:
             [texts] = (yield from self._send(fetch.statement, values, locks)).rows
+            if session.has_text_factory:
+                check_texts([texts])  # the client's SQLite cannot get them
             for layout, text in zip(fetch.layouts, texts, strict=True):
                 if text is None:
                     rows, size = LARGEST_LIMITS

@@ -23,7 +23,7 @@ from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.rowids import find_rowid
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.violations import resolve_violation
-from pyrqlite._engine.write import change_database, write
+from pyrqlite._engine.write import KeysOffError, change_database, write
 from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import begins_with_common_tables
@@ -76,7 +76,8 @@ def execute_with_state(
     state, schema = session.state, session.database.schema_cache.schema
     if session.is_pipelined:
         statement, rows = drop_returning(statement, rows)
-    elif statement.verb == "DROP":  # its foreign keys say whether it counts rows
+    elif statement.verb == "DROP" and state.foreign_keys is not False:
+        # Its foreign keys say whether it counts rows.
         yield from current_schema(session)
         schema = _known_schema(session)
     if state.pending_rowid is not None and reads_rowid(plan(statement, schema).calls):
@@ -92,7 +93,7 @@ def execute_with_state(
         raise
     if is_counted:
         state.note(outcome)
-    elif writes_internally(statement, schema):
+    elif writes_internally(statement, schema, has_keys_off=state.foreign_keys is False):
         state.forget()
     return outcome
 
@@ -130,15 +131,16 @@ def _dispatch(
     if transaction is not None:
         flow = execute_in(session, transaction, statement, rows, options)
         return (yield from (flow if was_open else _execute_first(session, transaction, flow)))
-    changes = kind in (StatementKind.WRITE, StatementKind.DEFINITION)
-    if changes and (yield from needs_keys_off(session, [statement])):
+    if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, [statement])):
         options = options.replace(has_keys_off=True)
-    may_lack_rows = session.options.exactly_once or options.has_keys_off
-    if may_lack_rows and statement.has_returning and not options.queue:
+    if session.options.exactly_once and statement.has_returning and not options.queue:
         return (yield from _write_in_transaction(session, statement, rows, options))
     if kind is StatementKind.WRITE:
         flow = resolve_violation(session, None, statement, write(session, statement, rows, options))
-        return (yield from (flow if options.queue else in_turn(session, flow)))
+        try:
+            return (yield from (flow if options.queue else in_turn(session, flow)))
+        except KeysOffError:
+            return (yield from _write_in_transaction(session, statement, rows, options))
     prepared = prepare(session, plan(statement, None), rows, options)
     if kind is StatementKind.READ and not options.queue:
         query = Query(statement, prepared.statement, prepared.values)

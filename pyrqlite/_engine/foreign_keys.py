@@ -2,6 +2,8 @@
 
 With them on, DROP TABLE first deletes the rows, and ON DELETE then changes those of other tables. So a table can
 only be rebuilt with them off. As in SQLite, that holds for a whole transaction.
+
+A request with them off is larger. So if a connection has them off, only the writes that they may touch get one.
 """
 
 from __future__ import annotations
@@ -14,10 +16,11 @@ from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.footprint import written_by_foreign_keys
+from pyrqlite._plan.key_uses import ddl_uses_keys, may_use_keys
 from pyrqlite._plan.syntax import dropped_table
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError
 
@@ -25,13 +28,16 @@ from pyrqlite.errors import NotSupportedError
 def needs_keys_off(session: Session, statements: Sequence[Statement]) -> Flow[bool]:
     """Return whether the server has to turn foreign keys off for these writes.
 
-    In `sqlite3` they are off by default, so its programs drop and rebuild tables without a PRAGMA. Its dumps
-    have none either.
+    Programs that came from `sqlite3` drop and rebuild tables without a PRAGMA. Its dumps have none either.
     """
     wanted, transaction = session.state.foreign_keys, session.transaction
+    if wanted is False:
+        if not any(map(_may_change_rows, statements)):
+            return False
+        return may_use_keys(statements, (yield from current_schema(session)))
     keeps_children = session.is_migrating or (wanted is None and session.mode.like_sqlite3)
     dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
-    is_off = wanted is False or (wanted is None and bool(filled_before_parents(statements)))
+    is_off = wanted is None and bool(filled_before_parents(statements))
     if not (is_off or dropped):
         return False
     if dropped and transaction is None:
@@ -51,13 +57,31 @@ def needs_keys_off(session: Session, statements: Sequence[Statement]) -> Flow[bo
     return not dropped.isdisjoint(parents)
 
 
-def turn_keys_off(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:
-    """Turn foreign keys off for the whole transaction, if its next write needs that.
+def _may_change_rows(statement: Statement) -> bool:
+    if statement.kind is StatementKind.DEFINITION:
+        return ddl_uses_keys(statement)
+    return statement.kind is StatementKind.WRITE
+
+
+def turn_keys_off(
+    session: Session, transaction: Transaction, statement: Statement, schema: Schema | None
+) -> Flow[None]:
+    """Turn foreign keys off for the whole transaction, if its next write, which meets this schema, needs that.
 
     Raises NotSupportedError if an earlier write might then do something else.
     """
     history = transaction.history
-    if history.has_keys_off or not (yield from needs_keys_off(session, [statement])):
+    if history.has_keys_off:
+        return
+    if session.state.foreign_keys is False:
+        # A later write may be planned with a schema that lacks this key.
+        adds_key = schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKey)
+        if not (adds_key or may_use_keys([statement], schema)):
+            return
+        if session.has_sqlite3_interface:  # they were off for all earlier writes too
+            history.turn_keys_off()
+            return
+    elif not (yield from needs_keys_off(session, [statement])):
         return
     schemas = [*history.schemas.of_writes]
     if history.changes_schema:
@@ -65,7 +89,7 @@ def turn_keys_off(session: Session, transaction: Transaction, statement: Stateme
     for write in history.writes:
         # Other schemas may lack its columns.
         known = [write.schema] if write.is_dml and write.schema is not None else schemas
-        if any(_may_have_actions(write, schema) for schema in known):
+        if any(_may_have_actions(write, each) for each in known):
             raise NotSupportedError(
                 "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
                 f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"

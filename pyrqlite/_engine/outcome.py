@@ -84,7 +84,7 @@ class ConnectionState:
     pending_rowid: PendingRowid | None = None
     _rowid: int | PendingRowid | None = 0  # before that INSERT
     settings: frozenset[str] = frozenset()
-    foreign_keys: bool | None = None  # what a PRAGMA has asked for
+    foreign_keys: bool | None = None  # None: as the server has them
     lock_timeout: float | None = None  # seconds, by PRAGMA busy_timeout
 
     @property

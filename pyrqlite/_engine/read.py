@@ -184,6 +184,7 @@ def read_rows(
     text = query.statement.text
     read = read or _packed(database, query, None, asks=True)
     capabilities = database.capabilities
+    errors = "surrogateescape" if session.has_text_factory else "strict"
     for _ in range(5):
         items = read.items(query.values)
         if spools and read.is_by_column:
@@ -204,7 +205,7 @@ def read_rows(
             read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
             continue
         try:
-            described, rows = read.answer(results)
+            described, rows = read.answer(results, errors)
             return Outcome(described, rows, len(rows))
         except WrongForm as wrong:
             read = PackedRead(query, None, wrong.width, wrong.packing, long_reals=read.long_reals)

@@ -39,6 +39,8 @@ def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedR
         yield from learn_columns(session, schema, view)
     packed = plan.returning
     is_exact = session.database.capabilities.has_exact_json_reals
+    if session.has_text_factory:
+        return packed.text_with_hex(long_reals=not is_exact), packed
     return packed.text if is_exact else packed.text_with_long_reals, packed
 
 

@@ -34,6 +34,7 @@ from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.definitions import used_names
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
+from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._plan.unchecked_keys import key_checks, may_change_checks, may_skip_checks
@@ -108,7 +109,7 @@ def _apply(session: Session, statements: Sequence[Statement], options: CallOptio
             in_transaction = statement.verb == "BEGIN"
             continue
         if pragma_name(statement) == "foreign_keys" and (value := requested_setting(statement)):
-            if in_transaction and (value != "0" or session.state.foreign_keys):
+            if in_transaction and (value != "0" or session.state.foreign_keys is not None):
                 continue  # as in SQLite
             if kept and not in_transaction and (yield from _switches_keys(session, kept, value)):
                 yield from _send(session, kept, settings, options)
@@ -131,6 +132,8 @@ def _switches_keys(session: Session, earlier: Sequence[Statement], value: str) -
     schema = yield from current_schema(session)
     if schema is not None and not schema.enforces_foreign_keys:
         return False
+    if session.state.foreign_keys is False:
+        return value != "0"
     return (yield from needs_keys_off(session, earlier)) != (value == "0")
 
 
@@ -188,6 +191,8 @@ def write_script(
     )
     for _ in range(MOST_PREPARATIONS):
         stored = (yield from current_schema(session)) if needs_schema else None
+        if stored and session.state.foreign_keys is False and may_use_keys(statements, stored):
+            options = options.replace(has_keys_off=True)  # a newer schema may need that
         try:
             return (yield from _attempt(session, statements, settings, options, stored))
         except OldSchemaError:

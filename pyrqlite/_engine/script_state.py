@@ -58,7 +58,8 @@ class ScriptState:
             self._may_add_keys |= plan.statement.verb == "ALTER" or plan.statement.tree.has(
                 tree.ForeignKey
             )
-            self._counts.append(writes_internally(plan.statement, schema))
+            is_off = self._state.foreign_keys is False
+            self._counts.append(writes_internally(plan.statement, schema, has_keys_off=is_off))
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)
 

@@ -138,8 +138,10 @@ class Session:
     is_alive: Callable[[], bool] = lambda: True
     # Makes sure that the locks of this process are kept between calls: see `_lock_keeper.py`.
     start_keeper: Callable[[Session], None] = lambda _: None
-    # The connection is one of `pyrqlite.sqlite3`, in any mode.
+    # The connection is one of `pyrqlite.sqlite3` or of `sqlite+rqlite://`, in any mode.
     has_sqlite3_interface: bool = False
+    # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
+    has_text_factory: bool = False
     # None between transactions.
     transaction: Transaction | None = None
     # How many pipeline blocks are open.

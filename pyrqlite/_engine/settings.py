@@ -26,6 +26,7 @@ from pyrqlite._sql.pragma import (
     pragma_kind,
     pragma_name,
     reads_own_setting,
+    refuse,
     requested_setting,
 )
 from pyrqlite._sql.schema import Schema
@@ -54,17 +55,51 @@ def accept_setting(session: Session, statement: Statement, options: CallOptions)
     value = requested_setting(statement)
     if value is None:
         return pragma_name(statement) == "foreign_keys" and session.state.foreign_keys is False
+    if pragma_name(statement) == "foreign_keys":
+        return (yield from _set_foreign_keys(session, statement, options))
+    return (yield from _holds(session, statement, options))
+
+
+def _holds(session: Session, statement: Statement, options: CallOptions) -> Flow[bool]:
+    """Return whether the server has the value that a PRAGMA sets."""
     found = yield from _read_setting(session, statement, options)
-    name = pragma_name(statement)
-    holds = [str(cell).lower() for row in found.rows for cell in row] == [value]
-    if name == "foreign_keys" and (holds or value == "0"):
-        open_ = session.transaction
-        is_inside = open_ is not None and (open_.is_explicit or bool(open_.history.writes))
-        # There SQLite leaves them as they are. If the program has not set them, it may take them for off.
-        if not is_inside or (session.state.foreign_keys is None and value == "0"):
-            session.state.foreign_keys = value != "0"
+    return [str(cell).lower() for row in found.rows for cell in row] == [
+        requested_setting(statement)
+    ]
+
+
+def _set_foreign_keys(session: Session, statement: Statement, options: CallOptions) -> Flow[bool]:
+    """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
+    state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
+    is_inside = (session.has_sqlite3_interface and session.mode.is_always_open) or (
+        open_ is not None and (open_.is_explicit or bool(open_.history.writes))
+    )
+    if is_inside and session.has_sqlite3_interface:
         return True
-    return holds
+    if is_on and not (yield from _holds(session, statement, options)):
+        return False
+    # There SQLite leaves them as they are. If the program has not set them, it may take them for off.
+    if not is_inside or (state.foreign_keys is None and not is_on):
+        state.foreign_keys = is_on
+    return True
+
+
+def configure_foreign_keys(session: Session, is_on: bool, options: CallOptions) -> Flow[None]:
+    """Turn foreign keys on or off. Unlike the PRAGMA, this also works in a transaction, before its first write.
+
+    Raises NotSupportedError after that write, or if the server has no -fk.
+    """
+    if is_on == session.state.foreign_keys:
+        return
+    history = None if session.transaction is None else session.transaction.history
+    if history is not None and (history.writes or history.has_keys_off):
+        raise NotSupportedError(
+            "foreign keys are on or off for all writes of a transaction: commit or roll back first"
+        )
+    statement = parse("PRAGMA foreign_keys = ON")
+    if is_on and not (yield from _holds(session, statement, options)):
+        refuse(statement)
+    session.state.foreign_keys = is_on
 
 
 def answer_setting(session: Session, statement: Statement, options: CallOptions) -> Flow[Outcome]:

@@ -233,7 +233,8 @@ def _pager(
     session: Session, statement: Statement, values: Sequence[Value], options: CallOptions
 ) -> Flow[_Pager | None]:
     """Return what reads a query in pages; None if it has to be one read."""
-    if not statement.is_stateless or options.queue:
+    # A key that is not UTF-8 could not be sent back.
+    if not statement.is_stateless or options.queue or session.has_text_factory:
         return None
     transaction = Transaction.for_statement(session, writes=False)
     # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.

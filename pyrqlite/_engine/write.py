@@ -37,6 +37,7 @@ from pyrqlite._plan.access import (
 from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
+from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.unchecked_keys import key_checks
@@ -51,16 +52,27 @@ from pyrqlite.errors import DatabaseError, NotSupportedError, ProgrammingError
 _MISSING = ("no such column", "has no column named", "no such table")
 
 
+class KeysOffError(Exception):
+    """A write with RETURNING needs foreign keys off: nothing was applied."""
+
+
 def write(
     session: Session, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
-    """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none."""
+    """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none.
+
+    Raises KeysOffError if it has RETURNING and needs foreign keys off: only a transaction can do both.
+    """
     if not rows:
         return Outcome(rowcount=0)
     database, is_schema_new = session.database, False
     for _ in range(MOST_PREPARATIONS):
         try:
             plan = WritePlan.of(statement, (yield from current_schema(session)))
+            if session.state.foreign_keys is False and may_use_keys([statement], plan.schema):
+                if statement.has_returning and not options.queue:
+                    raise KeysOffError
+                options = options.replace(has_keys_off=True)
             return (yield from _attempt(session, plan, rows, options))
         except KeyTakenError as taken:
             database.row_keys.clear()

@@ -121,12 +121,12 @@ def needs_own_rowid(statement: Statement) -> bool:
     return (isinstance(node, tree.Insert) and node.has_update) or reads_rowid(calls_in(statement))
 
 
-def writes_internally(statement: Statement, schema: Schema | None) -> bool:
+def writes_internally(statement: Statement, schema: Schema | None, *, has_keys_off: bool) -> bool:
     """Return whether DDL may write rows: a virtual table fills its own tables, and foreign keys empty a parent."""
     match statement.tree:
         case tree.CreateVirtualTable():
             return True
-        case tree.Drop(kind="table", name=name):
+        case tree.Drop(kind="table", name=name) if not has_keys_off:
             return schema is None or (
                 schema.enforces_foreign_keys and _is_linked(name.folded, schema)
             )

@@ -23,7 +23,7 @@ import math
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, repeat
 from typing import Any
 
 from pyrqlite._forks import cached_property
@@ -100,11 +100,11 @@ class PackedRead:
         return items
 
     def answer(
-        self, results: Sequence[Result]
+        self, results: Sequence[Result], errors: str = "strict"
     ) -> tuple[list[tuple[str, str]], Sequence[tuple[Any, ...]]]:
         """Return names and declared types, and the rows, from the results of `items`.
 
-        Raises the query's error, WrongForm and OldSchema.
+        `errors` is for invalid UTF-8, as in `bytes.decode`. Raises the query's error, WrongForm and OldSchema.
         """
         packed = results[-1]
         if self.columns is not None:
@@ -132,7 +132,7 @@ class PackedRead:
             *texts, found = texts
             if found != version:
                 raise OldSchema
-        rows = unpack_spooled(texts, described)
+        rows = unpack_spooled(texts, described, errors)
         if type(rows) is SpooledRows:
             if self.packing == HEX:
                 deque(rows, 0)  # invalid UTF-8 fails the statement, as it does for few rows
@@ -237,7 +237,9 @@ def _start_of_compound(query: tree.Node) -> int | None:
     return None
 
 
-def unpack_columns(texts: Sequence[str], columns: Sequence[tuple[str, str]]) -> Rows:
+def unpack_columns(
+    texts: Sequence[str], columns: Sequence[tuple[str, str]], errors: str = "strict"
+) -> Rows:
     """Return the rows, given a JSON array for each of the `columns` (names and declared types).
 
     Raises WrongForm if only HEX can tell what a text is, and OperationalError for invalid UTF-8 in HEX.
@@ -249,7 +251,7 @@ def unpack_columns(texts: Sequence[str], columns: Sequence[tuple[str, str]]) -> 
     for index, text in enumerate(texts):
         if _has_marks(text):
             name = columns[index][0]
-            values[index] = [_decode_marked(value, name) for value in values[index]]
+            values[index] = [_decode_marked(value, name, errors) for value in values[index]]
     return list(zip(*values, strict=True))
 
 
@@ -259,19 +261,21 @@ def _has_marks(array: str) -> bool:
 
 
 def unpack_spooled(
-    texts: Sequence[Any], columns: Sequence[tuple[str, str]]
+    texts: Sequence[Any], columns: Sequence[tuple[str, str]], errors: str = "strict"
 ) -> Sequence[tuple[Any, ...]]:
     """Do the same as `unpack_columns`. If a text is a LongText, the rows stay in its file."""
     if LongText in map(type, texts):
-        return SpooledRows(texts, [name for name, _ in columns])
-    return unpack_columns(texts, columns)
+        return SpooledRows(texts, [name for name, _ in columns], errors)
+    return unpack_columns(texts, columns, errors)
 
 
 class SpooledRows(Sequence[tuple[Any, ...]]):
     """Rows that each use decodes from a file, a piece of each column at a time."""
 
-    def __init__(self, texts: Sequence[str | LongText], names: Sequence[str]) -> None:
-        self._columns = [*zip(texts, names, strict=True)]
+    def __init__(
+        self, texts: Sequence[str | LongText], names: Sequence[str], errors: str = "strict"
+    ) -> None:
+        self._columns = [(text, name, errors) for text, name in zip(texts, names, strict=True)]
         self.may_have_replacement = any(
             text.may_have_replacement for text in texts if isinstance(text, LongText)
         )
@@ -292,11 +296,15 @@ class SpooledRows(Sequence[tuple[Any, ...]]):
         return next(islice(self, range(len(self))[index], None))
 
 
-def _values(text: str | LongText, column: str) -> Iterator[list[Any]]:
+def _values(text: str | LongText, column: str, errors: str) -> Iterator[list[Any]]:
     """Yield the values of a packed column, some at a time."""
     for array in [text] if isinstance(text, str) else _split_array(text.pieces()):
         values = loads(array)
-        yield [_decode_marked(value, column) for value in values] if _has_marks(array) else values
+        yield (
+            [_decode_marked(value, column, errors) for value in values]
+            if _has_marks(array)
+            else values
+        )
 
 
 def _split_array(pieces: Iterable[str]) -> Iterator[str]:
@@ -329,16 +337,18 @@ def _last_separator(text: str) -> int:
     return comma
 
 
-def unpack_rows(texts: Iterable[str]) -> Rows:
-    """Return the rows, given a JSON array for each. Invalid UTF-8 shows as U+FFFD."""
+def unpack_rows(texts: Iterable[str], errors: str = "strict") -> Rows:
+    """Return the rows, given a JSON array for each. Invalid UTF-8 shows as U+FFFD, except in HEX."""
     rows = loads(f"[{','.join(texts)}]")
     return [
-        tuple([_decode_marked(value) for value in row] if list in map(type, row) else row)
+        tuple(
+            [_decode_marked(value, "", errors) for value in row] if list in map(type, row) else row
+        )
         for row in rows
     ]
 
 
-def _decode_marked(value: Any, column: str = "") -> Any:
+def _decode_marked(value: Any, column: str, errors: str) -> Any:
     if type(value) is not list:
         return value
     if type(value[-1]) is int:
@@ -347,8 +357,20 @@ def _decode_marked(value: Any, column: str = "") -> Any:
     if len(value) == 1:
         return data
     encoding = _ENCODINGS[value[1]]
+    return _decode(data, encoding, column, errors if encoding == "utf-8" else "strict")
+
+
+def check_texts(rows: Iterable[Sequence[Any]], names: Iterable[str] = ()) -> None:
+    """Raise OperationalError if a text has bytes that `surrogateescape` has let through."""
+    for row in rows:
+        for value, name in zip(row, chain(names, repeat("")), strict=False):
+            if isinstance(value, str) and not value.isascii():
+                _decode(value.encode(errors="surrogateescape"), "utf-8", name, "strict")
+
+
+def _decode(data: bytes, encoding: str, column: str, errors: str) -> str:
     try:
-        return data.decode(encoding)
+        return data.decode(encoding, errors)
     except UnicodeDecodeError:
         shown = data.decode(encoding, errors="backslashreplace")
         raise OperationalError(

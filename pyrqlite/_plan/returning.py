@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
-from pyrqlite._plan.columns import EXACT, MAX_ARGUMENTS, with_long_reals
+from pyrqlite._plan.columns import EXACT, HEX, MAX_ARGUMENTS, with_long_reals
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.packed_read import unpack_rows
 from pyrqlite._protocol.errors import statement_error
@@ -57,6 +57,10 @@ class PackedReturning:
         """The same for a server whose JSON functions round a REAL."""
         return self._text(with_long_reals(EXACT))
 
+    def text_with_hex(self, *, long_reals: bool) -> str:
+        """Return the same for texts that need not be UTF-8. `rows` has lone surrogates for their other bytes."""
+        return self._text(with_long_reals(HEX) if long_reals else HEX)
+
     def _text(self, packing: str) -> str:
         values = [packing.format(value) for value in self.values[: len(self.columns)]]
         values += self.values[len(self.columns) :]
@@ -68,7 +72,7 @@ class PackedReturning:
 
     def rows(self, packed: Sequence[Sequence[str]]) -> tuple[Rows, int | None]:
         """Return the rows in the server's result, and the rowid of the last one."""
-        parts = map(unpack_rows, zip(*packed, strict=True))
+        parts = (unpack_rows(part, "surrogateescape") for part in zip(*packed, strict=True))
         rows: Rows = [sum(row, ()) for row in zip(*parts, strict=True)]
         if not self.with_rowid:
             return rows, None

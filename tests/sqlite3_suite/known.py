@@ -44,8 +44,6 @@ FAILING = {
         *.test_autocommit_disabled* *.test_autocommit_enabled_then_disabled""",
     "OR FAIL keeps a part of what a statement does: refused in transactions": """
         *.test_last_row_id_insert_o_r *.test_on_conflict_fail""",
-    "an INSERT that did nothing has no key; sqlite3 shows that of an earlier one": """
-        *.test_last_row_id_on_ignore""",
     "a result arrives complete: its rows are counted, and need no connection or cursor": """
         *.test_rowcount_select *.test_use_after_close RecursiveUseOfCursors.*
         *.test_recursive_cursor_use""",

@@ -187,6 +187,8 @@ class Commit:
             observed = yield from self._validated_read_set(
                 is_first=not attempt, is_schema_old=is_schema_old
             )
+            if session.state.foreign_keys is False and history.schemas.may_have_new_keys:
+                history.turn_keys_off()
             waits = not self._lock.has_hold
             try:
                 return (

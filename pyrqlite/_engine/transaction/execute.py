@@ -117,7 +117,7 @@ def _execute(
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
-    yield from turn_keys_off(session, transaction, statement)
+    yield from turn_keys_off(session, transaction, statement, schema)
     earlier_writes = len(transaction.history.writes)
     write = WritePlan.of(statement, schema)
     refuse_sequence_read(transaction, write)

@@ -31,7 +31,7 @@ from pyrqlite._engine.transaction.workspace.fetch import (
 )
 from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, FindAccess, access_of_key_check
 from pyrqlite._plan.columns import count_columns
-from pyrqlite._plan.packed_read import SpooledRows, names_query, unpack_spooled
+from pyrqlite._plan.packed_read import SpooledRows, check_texts, names_query, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
@@ -42,7 +42,7 @@ from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transport.io import Flow, RequestKind
-from pyrqlite.errors import DatabaseError
+from pyrqlite.errors import DatabaseError, OperationalError
 
 
 def read_in(
@@ -154,6 +154,11 @@ class _Read:
         if (seed := self._seed) is None or type(outcome.rows) is SpooledRows:
             return
         rows: Sequence[Sequence[Any]] = outcome.rows
+        if self._session.has_text_factory:
+            try:
+                check_texts(rows)
+            except OperationalError:
+                return  # the workspace cannot hold them
         if self._cover is not None:
             with suppress(NeedsServer):
                 result = snapshot.results[1 + len(self._key_items)]
@@ -306,7 +311,7 @@ def _read_stored(
 
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:
-    return unpack_spooled(results[-1].check().values[0], [("", "")] * width)
+    return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
 def _user_objects(result: Result) -> Mapping[str, Sequence[str]]:

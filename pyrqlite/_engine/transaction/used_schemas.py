@@ -33,6 +33,14 @@ class UsedSchemas:
         """The schemas that the writes were planned with."""
         return frozenset(self._of_writes)
 
+    @property
+    def may_have_new_keys(self) -> bool:
+        """Whether the server may enforce a foreign key that a write was not planned with."""
+        latest = self.latest
+        if latest is None or not latest.enforces_foreign_keys:
+            return False
+        return any(each is not latest for each in self._of_writes)
+
     def note_schema(self, schema: Schema, time: int) -> None:
         """Note that the next statement is planned with this schema, which was loaded at this time."""
         if (old := self.latest) is not None and old is not schema:

@@ -188,9 +188,10 @@ def check_and_note(
 def noted_time(items: Sequence[Item], results: Sequence[Result]) -> int:
     """Return the time to which a transaction has moved the clock at least; 0 if it has not."""
     if results and results[-1].error is None:
-        for statement in reversed(items):
-            if statement[0] in (_NOTE, _NOTE_INSERTED):
-                return int(statement[1])
+        for statement, result in zip(reversed(items), reversed(results), strict=False):
+            # With foreign keys off, it stands between other statements, and a request goes on after an error.
+            if _NOTE in statement[0] or _NOTE_INSERTED in statement[0]:
+                return 0 if result.error else int(statement[1])
     return 0
 
 

@@ -24,7 +24,10 @@ def asked(connection: Connection, query: Query) -> Answer:
         return FAILED
     rows = [shown(row) for row in cursor.fetchall()]
     assert cursor.rowcount == len(rows)
-    return Answer(rows, [column[:2] for column in cursor.description or ()])
+    columns = [
+        (name, None if code is None else str(code)) for name, code, *_ in cursor.description or ()
+    ]
+    return Answer(rows, columns)
 
 
 @pytest.mark.slow
