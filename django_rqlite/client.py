@@ -66,5 +66,5 @@ def _url(params: Mapping[str, Any]) -> str:
     if params.get("password"):
         user += f":{quote(str(params['password']), safe='')}"
     hosts = ",".join(node.netloc for node in nodes)
-    options = urlencode({name: params[name] for name in _TLS if params.get(name)})
+    options = urlencode({name: params[name] for name in ("name", *_TLS) if params.get(name)})
     return f"{nodes[0].scheme}://{user}{'@' if user else ''}{hosts}/?{options}".removesuffix("/?")

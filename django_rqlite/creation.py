@@ -60,6 +60,15 @@ class DatabaseCreation(BaseDatabaseCreation):
                 os.rmdir(os.environ[_CLONES])
                 del os.environ[_CLONES]
 
+    def set_as_test_mirror(self, primary_settings_dict: Mapping[str, Any]) -> None:
+        """Use the test database of another alias. With its own HOST, a mirror would use the real cluster."""
+        settings_dict = self.connection.settings_dict
+        name = primary_settings_dict["NAME"]
+        if name == ":memory:":
+            name = in_process_target(name, settings_dict["TEST"]["MIRROR"] or self.connection.alias)
+        self.connection.close()
+        settings_dict.update({key: primary_settings_dict[key] for key in _SERVER}, NAME=name)
+
     def _refuse_real_database(self) -> None:
         settings_dict = self.connection.settings_dict
         test = {**settings_dict, **dict.fromkeys(_SERVER, ""), "NAME": self._get_test_db_name()}

@@ -6,14 +6,16 @@ import asyncio
 import functools
 import inspect
 import sys
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, ParamSpec, TypeVar, overload
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any, ParamSpec, TypeVar, overload
 
 import tenacity
-from django.db import DEFAULT_DB_ALIAS, transaction
-from django.http import HttpRequest
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
 from django_rqlite.errors import SerializationError
+from django_rqlite.request_state import RequestState
+from pyrqlite import Attempts
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -51,6 +53,9 @@ def retry_on_conflict(
     ATOMIC_REQUESTS does not apply to a decorated view, since the transaction begins and ends here. `retry` is a
     tenacity policy that replaces the default of 20 attempts. Inside another atomic block the function raises
     RuntimeError, because only the outer block could run again.
+
+    A repeated view gets its request as it was, with a user and a session that are loaded anew. Nothing is repeated
+    after the commit, or after a write to another database.
     """
     if function is None:
         return functools.partial(retry_on_conflict, using=using, retry=retry)
@@ -62,65 +67,52 @@ def retry_on_conflict(
 
     @functools.wraps(function)
     def run(*args: P.args, **kwargs: P.kwargs) -> T:
-        def attempt() -> T:
-            with transaction.atomic(using=using, durable=True):
-                return function(*args, **kwargs)
+        attempts, state = Attempts(), RequestState([*args, *kwargs.values()])
+        is_first = True
 
-        states = [state_of(value) for value in args if isinstance(value, HttpRequest)]
-        return run_until_committed(attempt, states, retry)
+        def attempt() -> T:
+            nonlocal is_first
+            is_outermost = not connections[using].in_atomic_block  # TestCase has a block around it
+            try:
+                with (
+                    attempts.attempt(),
+                    _noting_other_databases(using),
+                    transaction.atomic(using=using, durable=True),
+                ):
+                    if is_outermost:  # the later callbacks must not run twice, even without a write
+                        transaction.on_commit(attempts.stop, using=using)
+                    if not is_first:
+                        state.restore()
+                    is_first = False
+                    return function(*args, **kwargs)
+            finally:
+                if obstacle := state.obstacle():
+                    attempts.stop(f"The view is not run again: {obstacle}.")
+
+        return attempts.limit(retry or default_retry())(attempt)
 
     return transaction.non_atomic_requests(using)(run)
 
 
-class RequestState(NamedTuple):
-    """A request, and how many messages for the user it had before an attempt."""
+@contextmanager
+def _noting_other_databases(using: str) -> Iterator[None]:
+    """Return a block in which a write to another alias ends the attempts.
 
-    request: HttpRequest
-    messages: int
-
-    def restore(self) -> None:
-        """Remove the messages of an attempt, and set the files that it has read to their beginning."""
-        request = self.request
-        if _count_messages(request) > self.messages:
-            del request._messages._queued_messages[self.messages :]
-        if hasattr(request, "_files"):
-            for _, files in request.FILES.lists():
-                for file in files:
-                    file.seek(0)
-
-
-def state_of(request: HttpRequest) -> RequestState:
-    """Return the state of the request."""
-    return RequestState(request, _count_messages(request))
-
-
-def run_until_committed(
-    attempt: Callable[[], T],
-    states: Sequence[RequestState] = (),
-    retry: tenacity.Retrying | None = None,
-    *,
-    failed: SerializationError | None = None,
-) -> T:
-    """Call `attempt`, and again after each conflict, and return its result.
-
-    Before each new attempt the requests get their `states` back. `failed` is the conflict of a first attempt that
-    the caller has made.
+    It need not be committed yet: ATOMIC_REQUESTS would commit the writes of all attempts together.
     """
-    conflicts = [] if failed is None else [failed]
+    running = Attempts.running()
 
-    def attempt_or_fail() -> T:
-        if conflicts:
-            raise conflicts.pop()
-        return attempt()
+    def note(execute: Callable[..., Any], sql: str, *rest: Any) -> Any:
+        if Attempts.may_write(str(sql)):
+            for attempts in running:
+                attempts.stop()
+        return execute(sql, *rest)
 
-    def restore(state: tenacity.RetryCallState) -> None:
-        if state.attempt_number > 1:
-            for each in states:
-                each.restore()
-
-    return (retry or default_retry()).copy(before=restore)(attempt_or_fail)
-
-
-def _count_messages(request: HttpRequest) -> int:
-    """Return how many messages for the user the request has."""
-    return len(getattr(getattr(request, "_messages", None), "_queued_messages", ()))
+    with ExitStack() as stack:
+        for alias in connections:
+            if alias != using:
+                wrappers = connections[alias].execute_wrappers
+                # Not `execute_wrapper`, which removes the last one: a new connection may add its own meanwhile.
+                wrappers.append(note)
+                stack.callback(wrappers.remove, note)
+        yield

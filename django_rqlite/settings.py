@@ -10,11 +10,12 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 
-from pyrqlite.options import Options
+from pyrqlite.options import Options, is_database_name
 
 # Options of the driver that Django's own settings set.
 _DJANGO_SETTINGS = {
     "target": "NAME",
+    "name": "NAME",
     "host": "HOST",
     "port": "PORT",
     "user": "USER",
@@ -35,15 +36,17 @@ def connection_parameters(
 ) -> dict[str, Any]:
     """Return the keyword arguments. Raises ImproperlyConfigured for settings that contradict each other."""
     name = settings_dict["NAME"]
-    if name and settings_dict["HOST"]:
+    if name and settings_dict["HOST"] and not is_database_name(name):
         raise ImproperlyConfigured(
-            "an rqlite cluster has one database, without a name: set HOST for a cluster, or NAME for a server in "
-            "this process (a path or ':memory:')"
+            "an rqlite cluster has one database: beside HOST, leave out NAME, or give a plain name such as 'app'. "
+            "For a server in this process (a path or ':memory:'), leave out HOST"
         )
     params = _options(settings_dict)
     if _is_url(name):
         return {**params, "target": name}
-    if name:
+    if name and settings_dict["HOST"]:
+        params["name"] = name
+    elif name:
         params["target"] = in_process_target(name, alias)
         params["embedded"] = {**_IN_PROCESS, **params.get("embedded", {})}
         return params
@@ -76,7 +79,7 @@ def in_process_target(name: str | os.PathLike[str], alias: str) -> str:
     path = os.fspath(name)
     if path == ":memory:":
         return f":memory:django-{alias}"
-    return path if path.startswith("file:") else f"file:{path}"
+    return path if path.startswith(("file:", ":memory:")) else f"file:{path}"
 
 
 def _is_url(name: object) -> bool:

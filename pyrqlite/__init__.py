@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 # Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
+    from pyrqlite._engine.attempts import Attempts
     from pyrqlite._sql.identifiers import fold, quote_name
     from pyrqlite._sql.schema import INTERNAL_PREFIX
     from pyrqlite.connection import Connection, connect, run_transaction
@@ -72,6 +73,7 @@ __all__ = [
     "ROWID",
     "STRING",
     "AccessDeniedError",
+    "Attempts",
     "Binary",
     "Connection",
     "Cursor",
@@ -129,6 +131,7 @@ _MODULES = (
     "cursor",
     "connection",
     "_cluster.retry_policies",
+    "_engine.attempts",
     "_sql.identifiers",
     "_sql.schema",
 )

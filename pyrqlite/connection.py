@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import conflict_retry
 from pyrqlite._connection_base import BaseConnection
+from pyrqlite._engine.attempts import Attempts
 from pyrqlite._engine.database import Database, acquire, release
 from pyrqlite._engine.read import last_write
 from pyrqlite._engine.session import pending_writes
@@ -316,11 +317,14 @@ def run_transaction(
     After a SerializationError it runs again, as `retry` says; so the function must do nothing but work on the
     connection. Any other error rolls back and is raised. If the connection is in a transaction already, it raises
     ProgrammingError.
+
+    If any connection of the driver has committed a write inside the function, the function does not run again.
     """
-    policy = policy_of(connection, retry)
+    attempts = Attempts()
+    policy = attempts.limit(policy_of(connection, retry))
 
     def attempt() -> T:
-        with connection.transaction():
+        with attempts.attempt(), connection.transaction():
             return function(connection)
 
     pending_writes.set(())

@@ -111,6 +111,11 @@ class Options(Generic[R]):
     )
     user: str | None = _cluster_option("The user name for HTTP basic authentication.", None)
     password: str | None = _cluster_option("The password of this user.", None, secret=True)
+    name: str | None = _option(
+        "A name for the one database of the cluster. The first write records it; another name is then an error.",
+        None,
+        str,
+    )
     level: str | None = _option(
         "The read level: none, weak, linearizable, strong or auto. The default of the server is weak.",
         None,
@@ -270,6 +275,8 @@ class Options(Generic[R]):
             raise InterfaceError("freshness_strict needs freshness")
         if self.password is not None and self.user is None and self.target is None:
             raise InterfaceError("a password needs a user")
+        if self.name is not None and not is_database_name(self.name):
+            raise InterfaceError("the name of a database has only letters, digits, _ and -")
         if self.max_request_bytes < 1:
             raise InterfaceError("max_request_bytes is a number of bytes, 1 at the least")
         make_selector(self.read_from)
@@ -341,6 +348,11 @@ class Options(Generic[R]):
     def _cluster_values(self) -> tuple[Any, ...]:
         fields = (f for f in dataclasses.fields(self) if f.metadata["cluster"])
         return tuple(_hashable(getattr(self, f.name)) for f in fields)
+
+
+def is_database_name(name: object) -> bool:
+    """Return whether this is a plain name. Anything else is meant as a file, or as the prefix of a proxy."""
+    return isinstance(name, str) and re.fullmatch(r"[\w-]+", name) is not None
 
 
 def _hashable(value: Any) -> Any:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 import tenacity
@@ -26,7 +27,7 @@ import pyrqlite
 from pyrqlite import aio
 from pyrqlite.aio.connection import call_with_retry
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
-from sqlalchemy_rqlite.retry import conflict_policy
+from sqlalchemy_rqlite.retry import conflict_policy, new_attempts, noting_commit
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
@@ -205,10 +206,15 @@ async def run_transaction(
 
     After a conflict it runs again, as `sqlalchemy_rqlite.run_transaction` describes.
     """
+    attempts = new_attempts()
 
     async def attempt() -> T:
-        async with bind.begin() as begun:
-            makes = isinstance(bind, (AsyncEngine, async_sessionmaker))
-            return await function(begun if makes else bind)
+        with attempts.attempt(), ExitStack() as committing:
+            async with bind.begin() as begun:
+                makes = isinstance(bind, (AsyncEngine, async_sessionmaker))
+                argument = begun if makes else bind
+                result = await function(argument)
+                committing.enter_context(noting_commit(argument, attempts))
+                return result
 
-    return await call_with_retry(conflict_policy(retry), attempt)
+    return await call_with_retry(attempts.limit(conflict_policy(retry)), attempt)

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import functools
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Any, TypeVar, overload
 
 import tenacity
-from sqlalchemy import Connection, Engine
+from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from pyrqlite import SerializationError, conflict_retry
+from pyrqlite import Attempts, SerializationError, conflict_retry
+from sqlalchemy_rqlite.base import RqliteDialect
 
 S = TypeVar("S", bound=Session)
 T = TypeVar("T")
+_ATTEMPTS = "rqlite attempts"
 
 
 @overload
@@ -36,13 +40,91 @@ def run_transaction(
     If another client has changed what the transaction has read, it is rolled back and runs again: at most 20 times,
     or as often and after such pauses as `retry` says. So the function must do nothing but work on its argument.
     `bind` must not have an open transaction.
+
+    The function does not run again once it has committed a write, with any engine, or has left one uncommitted on
+    another connection. That holds for the hooks of its commit too.
     """
+    attempts = new_attempts()
 
     def attempt() -> T:
-        with bind.begin() as begun:
-            return function(begun if isinstance(bind, (Engine, sessionmaker)) else bind)
+        with attempts.attempt(), ExitStack() as committing, bind.begin() as begun:
+            argument = begun if isinstance(bind, (Engine, sessionmaker)) else bind
+            result = function(argument)
+            committing.enter_context(noting_commit(argument, attempts))
+            return result
 
-    return conflict_policy(retry)(attempt)
+    return attempts.limit(conflict_policy(retry))(attempt)
+
+
+def new_attempts() -> Attempts:
+    """Return the attempts for one call. They also learn of the writes of all other engines."""
+    _listen_to_engines()
+    return Attempts()
+
+
+@contextmanager
+def noting_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
+    """Return a block in which the commit of a session ends the attempts, even if it has written nothing.
+
+    Else a conflict in one `after_commit` hook would run the others twice.
+    """
+    info = argument.info if hasattr(argument, "flush") else {}  # a connection has no such hooks
+    info[_ATTEMPTS] = attempts
+    try:
+        yield
+    finally:
+        del info[_ATTEMPTS]
+
+
+@functools.cache  # not at the import, since listeners slow down all engines a little
+def _listen_to_engines() -> None:
+    event.listen(Engine, "before_cursor_execute", _note_statement)
+    event.listen(Engine, "commit", _note_commit)
+    event.listen(Engine, "commit_twophase", _note_commit)
+    event.listen(Engine, "rollback", _note_rollback)
+    event.listen(Session, "after_commit", _note_session_commit, insert=True)
+
+
+def _note_session_commit(session: Session) -> None:
+    if _ATTEMPTS in session.info and not session.in_nested_transaction():
+        session.info[_ATTEMPTS].stop()
+
+
+def _note_statement(connection: Connection, cursor: object, statement: str, *_: object) -> None:
+    running = Attempts.running()
+    if running and Attempts.may_write(statement):
+        # The driver itself knows which of its writes were applied.
+        is_applied = not _is_rqlite(connection) and _is_autocommit(connection)
+        for attempts in running:
+            attempts.writers.add(connection)
+            if is_applied:
+                attempts.stop()
+
+
+def _note_commit(connection: Connection, *_: object) -> None:
+    for attempts in Attempts.running():
+        if connection in attempts.writers and not _is_rqlite(connection):
+            attempts.stop()
+        attempts.writers.discard(connection)
+
+
+def _note_rollback(connection: Connection) -> None:
+    for attempts in Attempts.running():
+        attempts.writers.discard(connection)
+
+
+def _is_rqlite(connection: Connection) -> bool:
+    return isinstance(connection.dialect, RqliteDialect)
+
+
+def _is_autocommit(connection: Connection) -> bool:
+    """Return whether a rollback may not undo a write. The mode may be SQLAlchemy's, or that of its driver."""
+    inner = connection.connection.dbapi_connection
+    return bool(
+        connection._is_autocommit_isolation()
+        or getattr(inner, "autocommit", False) is True
+        or (connection.dialect.name == "sqlite" and getattr(inner, "isolation_level", "") is None)
+    )
 
 
 def conflict_policy(retry: tenacity.Retrying | None) -> tenacity.Retrying:

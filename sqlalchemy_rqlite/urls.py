@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import uuid
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -10,13 +9,12 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import exc
 
 from pyrqlite import InterfaceError
-from pyrqlite.options import option_from_text
+from pyrqlite.options import is_database_name, option_from_text
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
 
 MEMORY = ":memory:"
-_NAME = re.compile(r"[\w-]+")
 
 
 def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
@@ -30,12 +28,13 @@ def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
     hosts = [*([url.host] if url.host else []), *options.pop("host", [])]
     if url.database and not (hosts or url.port or url.username):
         return _in_process(url.database), options
-    # Some programs demand a name. Anything else is meant as a file, or as the prefix of a proxy.
-    if url.database and not _NAME.fullmatch(url.database):
+    if url.database and not is_database_name(url.database):
         raise exc.ArgumentError(
             "a cluster has one database: after the host write no path, or a plain name such as /app. For a "
             "file leave out the host: rqlite:///app.db or rqlite:///:memory:"
         )
+    if url.database and options.setdefault("name", url.database) != url.database:
+        raise exc.ArgumentError("the URL has two names for the database: leave out the option name")
     if hosts:
         options["host"] = ",".join(hosts)
     if url.port is not None:

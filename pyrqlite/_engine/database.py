@@ -99,6 +99,9 @@ class Database:
         # The causes of a DeterminismWarning that were reported.
         self.warned: set[tuple[str, ...]] = set()
         self.capabilities = Capabilities()
+        # Until when, by monotonic(), a name of the database counts as compared, and as recorded.
+        self.checked_names: dict[str | None, float] = {}
+        self.recorded_names: dict[str, float] = {}
 
     def expire_schema(self) -> None:
         """Load the schema again before its next use, and drop reserved keys: tables may have changed."""

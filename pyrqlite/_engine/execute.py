@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
+from pyrqlite._engine import database_name
 from pyrqlite._engine.foreign_keys import needs_keys_off
 from pyrqlite._engine.prepare import Prepared, Rows, adapt_row, adapt_rows, drop_returning, prepare
 from pyrqlite._engine.read import read, read_plain
@@ -44,6 +45,21 @@ def execute(
     session: Session, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement."""
+    if database_name.needs_check(session):
+        return _execute_after_check(session, sql, parameters, options)
+    return _execute(session, sql, parameters, options)
+
+
+def _execute_after_check(
+    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+) -> Flow[Outcome]:
+    yield from database_name.check(session)
+    return (yield from _execute(session, sql, parameters, options))
+
+
+def _execute(
+    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+) -> Flow[Outcome]:
     in_transaction = session.transaction is not None or session.mode.is_always_open
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:

@@ -29,6 +29,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
+from pyrqlite._engine import database_name
+from pyrqlite._engine.attempts import note_commit
 from pyrqlite._engine.holds import wait_for_hold
 from pyrqlite._engine.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._engine.session import (
@@ -135,6 +137,17 @@ def send_write(
             return answer
 
 
+def _record_name(session: Session) -> Flow[None]:
+    """Record the name of the database before a queued write, which would be applied even if that failed."""
+    name, recorded = session.options.name, session.database.recorded_names
+    if name is not None and recorded.get(name, 0.0) <= time.monotonic():
+        items = [create(VERSIONS), *database_name.record(session)]
+        answer = yield from send_repeatable(session, items)
+        database_name.raise_other_name(session, answer.results)
+        answer.results[-1].check()
+        recorded[name] = time.monotonic() + database_name.TRUSTED_SECONDS
+
+
 def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:
     lock: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
     return lock if expected is None else [*lock, versions.assert_schema(expected)]
@@ -154,6 +167,8 @@ class _WriteRequest(NamedTuple):
 def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) -> Flow[Answer]:
     """Send a write, with an idempotency key if it `is_idempotent`, and note that its outcome is not known yet."""
     endpoint, lead, items, notes, timeout, _ = request
+    if endpoint.is_queued:
+        yield from _record_name(session)
     write = IdempotentWrite(session, timeout)
     key = session.database.idempotency_keys.take() if is_idempotent else None
     pending_writes.set((PendingWrite(key, timeout),))
@@ -162,22 +177,34 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
             answer = yield from write.send(request, key)
             if write.is_lost:
                 session.database.note_write(None)
-            return answer
+            return _noting_commit(answer)
         sent = [*lead, *items, *notes]
         answer = yield from _send_after_watermark(session, endpoint, sent, timeout)
         if endpoint.waits:
             session.database.note_write(None)
-        return answer if endpoint.is_queued else _own_results(session, request, answer, len(lead))
+        if not endpoint.is_queued:
+            answer = _own_results(session, request, answer, len(lead))
+        return _noting_commit(answer)
     except OutcomeUnknownError:
+        note_commit()
         session.database.note_write(None)  # the application will look whether it was applied
         raise
     except Interrupted as interrupted:
         if not (interrupted.sent or write.is_lost):
             pending_writes.set(())
+        else:
+            note_commit()
         raise
     except (UnicodeEncodeError, NewerError, _HeldError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
+
+
+def _noting_commit(answer: Answer) -> Answer:
+    """Return the answer to a write. If that was applied, no retry helper may repeat it."""
+    if first_error(answer.results) is None:
+        note_commit()
+    return answer
 
 
 def _send_after_watermark(
@@ -186,7 +213,8 @@ def _send_after_watermark(
     """Send a write after a look for a restore. If that fails, the first item has the error."""
     lead = [versions.raise_watermark(session.database.clock)]
     if not endpoint.is_queued:
-        lead += versions.KEEP_SO_FAR
+        # The name stays even if the write fails, which it may do on some nodes only.
+        lead += [*database_name.record(session), *versions.KEEP_SO_FAR]
     sent = [*lead, *items]
     if endpoint.has_keys_off:
         sent = without_foreign_keys.write_request(sent)
@@ -194,6 +222,8 @@ def _send_after_watermark(
         answer = without_foreign_keys.write_answer(answer)
     else:
         answer = yield from send_statements(session, endpoint, sent, timeout, RequestKind.WRITE)
+    if session.options.name is not None:
+        database_name.raise_other_name(session, answer.results[: len(lead)])
     if len(answer.results) > len(lead):
         session.database.clock.watermark = int(lead[0][1])
     return Answer(answer.results[len(lead) :] or answer.results[-1:])

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
+from pyrqlite._engine import database_name
 from pyrqlite._engine.batch import make_batch
 from pyrqlite._engine.key_reservation import (
     KeyTakenError,
@@ -227,7 +229,10 @@ def send_with_versions(
 
 
 def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
-    """Let open transactions validate all that they have read, since everything may have changed."""
+    """Let open transactions validate all that they have read, and forget the name of the database, after a load."""
+    session.database.checked_names.clear()
+    session.database.recorded_names.clear()
+    session = replace(session, options=replace(session.options, name=None))
     if (yield from current_schema(session)) is not None:
         yield from retry_missing_table(session, VERSIONS, lambda: _note_all(session, timeout))
 
@@ -235,6 +240,6 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
 def _note_all(session: Session, timeout: float | None) -> Flow[None]:
     notes = checked_notes(session, DEFINITION.write_set, {})
     answer = yield from send_write(
-        session, [versions.TAKE_LOCK], EXECUTE, timeout, notes, begins_with_write=True
+        session, [database_name.FORGET], EXECUTE, timeout, notes, begins_with_write=True
     )
     check_all(answer.results)

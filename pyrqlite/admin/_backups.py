@@ -8,6 +8,7 @@ from itertools import filterfalse
 from typing import BinaryIO
 
 from pyrqlite._cluster.send import send_request, unknown_outcome
+from pyrqlite._engine import database_name
 from pyrqlite._engine.session import Session, send_statements
 from pyrqlite._engine.write import invalidate_transactions
 from pyrqlite._plan.driver_tables import CREATE, create
@@ -116,6 +117,8 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
     """Have the leader load a file. The caller must invalidate the open transactions afterwards."""
     source = upload.source
     yield from _find_leader(session, timeout)
+    if session.options.name is not None:
+        yield from database_name.check(session)
     request = _LOAD._replace(timeout=timeout, upload=upload)
     if source.script is not None:
         if source.script.settings or source.script.has_transactions:
@@ -242,6 +245,8 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
         )
     if at is None and len(session.options.nodes()) > 1:
         raise InterfaceError("several nodes are known: say which one to boot with `node`")
+    if session.options.name is not None:
+        yield from database_name.check(session)
     timeout = call_timeout(session, timeout)
     request = Request("POST", "/boot", None, RequestKind.WRITE, timeout, upload=upload)
     try:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._connection_base import BaseConnection
+from pyrqlite._engine.attempts import Attempts
 from pyrqlite._engine.database import Database, acquire, check_same_server, release
 from pyrqlite._engine.read import last_write
 from pyrqlite._engine.transaction.control import (
@@ -409,12 +410,14 @@ async def run_transaction(
 
     After a SerializationError it runs again, as `retry` says: see `pyrqlite.run_transaction`.
     """
+    attempts = Attempts()
 
     async def attempt() -> T:
-        async with connection.transaction():
-            return await function(connection)
+        with attempts.attempt():
+            async with connection.transaction():
+                return await function(connection)
 
-    return await call_with_retry(policy_of(connection, retry), attempt)
+    return await call_with_retry(attempts.limit(policy_of(connection, retry)), attempt)
 
 
 async def call_with_retry(policy: tenacity.Retrying, attempt: Callable[[], Awaitable[T]]) -> T:

@@ -15,6 +15,7 @@ import pyrqlite
 from sqlalchemy_rqlite import run_transaction
 from tests.dialect.conftest import MakeEngine
 from tests.dialect.models import Author, Base, Book
+from tests.transactions.clients import as_another_client
 
 
 @pytest.fixture
@@ -194,11 +195,14 @@ class TestRunTransaction:
     def test_meets_a_conflict(self, counted: Engine, kind: str) -> None:
         attempts: list[float] = []
 
+        def interfere() -> None:
+            with counted.begin() as other:
+                other.execute(update(Book).values(price=10))
+
         def function(bind: Session | Connection) -> float:
             price = bind.scalars(select(Book.price)).one() or 0.0
             if not attempts:
-                with counted.begin() as other:
-                    other.execute(update(Book).values(price=10))
+                as_another_client(interfere)
             attempts.append(price)
             bind.execute(update(Book).where(Book.id == 1).values(price=price + 1))
             return price
@@ -214,10 +218,13 @@ class TestRunTransaction:
         assert self.price(counted) == 11
 
     def test_gives_up(self, counted: Engine) -> None:
-        def function(connection: Connection) -> None:
-            self.increment(connection)
+        def interfere() -> None:
             with counted.begin() as other:
                 self.increment(other)
+
+        def function(connection: Connection) -> None:
+            self.increment(connection)
+            as_another_client(interfere)
 
         few = tenacity.Retrying(stop=tenacity.stop_after_attempt(3))
         with pytest.raises(OperationalError) as caught:

@@ -32,9 +32,12 @@ def test_schemes(scheme: str) -> None:
     [
         ("rqlite://", {}),
         ("rqlite://db:4003/", {"host": "db", "port": 4003}),
-        ("rqlite://db:4003/app", {"host": "db", "port": 4003}),
-        ("sqlite+rqlite://[a:1,b:2]/home-assistant_v2", {"host": "a:1,b:2"}),
-        ("rqlite+aiopyrqlite://db/app?level=none", {"host": "db", "level": "none"}),
+        ("rqlite://db:4003/app", {"host": "db", "port": 4003, "name": "app"}),
+        (
+            "sqlite+rqlite://[a:1,b:2]/home-assistant_v2",
+            {"host": "a:1,b:2", "name": "home-assistant_v2"},
+        ),
+        ("rqlite+aiopyrqlite://db/app?level=none", {"host": "db", "level": "none", "name": "app"}),
         ("rqlite://a,b,c:4003/", {"host": "a,b,c", "port": 4003}),
         ("rqlite://?host=a:4001&host=b:4003", {"host": "a:4001,b:4003"}),
         ("rqlite://ann@[a:4001,b:4003]/", {"host": "a:4001,b:4003", "user": "ann"}),
@@ -94,6 +97,7 @@ def test_in_process() -> None:
     [
         ("rqlite://data/app.db", "one database"),
         ("rqlite://db:4001/proxy/prefix", "one database"),
+        ("rqlite://db/app?name=test", "two names"),
         ("rqlite://db/prefix/", "one database"),
         ("rqlite://db/:memory:", "one database"),
         ("rqlite:///app.db?host=db", "one database"),

@@ -11,7 +11,12 @@ if not settings.configured:
             "default": {"ENGINE": "django_rqlite", "NAME": ":memory:"},
             "other": {"ENGINE": "django_rqlite", "NAME": ":memory:"},
         },
-        INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "tests.django.shop"],
+        INSTALLED_APPS=[
+            "django.contrib.contenttypes",
+            "django.contrib.auth",
+            "django.contrib.sessions",
+            "tests.django.shop",
+        ],
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         SECRET_KEY="for tests",
         ROOT_URLCONF="tests.django.shop.urls",

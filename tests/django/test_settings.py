@@ -67,7 +67,7 @@ class TestParameters:
     @pytest.mark.parametrize(
         ("given", "words"),
         [
-            ({"NAME": "shop", "HOST": "h"}, "without a name"),
+            ({"NAME": "shop.db", "HOST": "h"}, "plain name"),
             ({"HOST": "h", "PORT": "x"}, "PORT is not a number"),
             ({"OPTIONS": {"pool": True}}, "no option pool"),
             ({"OPTIONS": {"levle": "none"}}, "'levle' is not an option.*level"),

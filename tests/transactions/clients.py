@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Any
 from unittest import mock
@@ -65,6 +66,11 @@ def without_assertions() -> Iterator[None]:
         mock.patch.object(History, "change_in", return_value=None),
     ):
         yield
+
+
+def as_another_client(function: Callable[..., object], *arguments: Any) -> None:
+    """Call a function so that a running retry helper does not take its writes for its own."""
+    Context().run(function, *arguments)
 
 
 def query(connection: Connection, sql: str, *values: Any) -> list[Any]:

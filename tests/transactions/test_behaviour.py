@@ -25,7 +25,7 @@ from pyrqlite._transport.io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.plain_http import send_once
 from tests.servers import RunningServer
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, as_another_client, counting, query
 from tests.worlds import World
 
 
@@ -370,7 +370,7 @@ class TestRunTransaction:
         def work(connection: Connection) -> int:
             value: int = query(connection, "SELECT a FROM t WHERE id = 1")[0][0]
             if len(tries) < 3:
-                other.execute("UPDATE t SET a = a + 1 WHERE id = 1")
+                as_another_client(other.execute, "UPDATE t SET a = a + 1 WHERE id = 1")
             tries.append(value)
             connection.execute("UPDATE t SET a = ? WHERE id = 1", (value + 100,))
             return value + 100
@@ -388,7 +388,7 @@ class TestRunTransaction:
             tries.append(connection.execute("INSERT OR IGNORE INTO u(id) VALUES (1)").rowcount)
             connection.execute("INSERT INTO t(id) VALUES (?)", (len(tries),))
             if len(tries) == 1:
-                other.execute("INSERT INTO t(id) VALUES (1)")
+                as_another_client(other.execute, "INSERT INTO t(id) VALUES (1)")
             try:
                 query(connection, "SELECT * FROM t")
             except OperationalError:

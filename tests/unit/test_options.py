@@ -229,6 +229,7 @@ URL_OPTIONS = [
     ("autocommit", "0", False),
     ("detect_types", "3", 3),
     ("max_redirects", "4", 4),
+    ("name", "app", "app"),
     ("max_request_bytes", "1000", 1000),
     ("ca_cert", "/etc/ca%20cert.pem", "/etc/ca cert.pem"),
     ("client_cert", "c.pem", "c.pem"),

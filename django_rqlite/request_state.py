@@ -1,0 +1,235 @@
+"""Give a repeated view the request that its first attempt got, with objects that are loaded anew."""
+
+from __future__ import annotations
+
+import copy
+import os
+from collections.abc import Iterable
+from tempfile import SpooledTemporaryFile
+from typing import Any
+
+from django.conf import settings
+from django.contrib.sessions.backends import cached_db, db, signed_cookies
+from django.contrib.sessions.backends.base import SessionBase
+from django.core.files.uploadedfile import TemporaryUploadedFile, UploadedFile
+from django.db.models import Model
+from django.http import HttpRequest
+from django.utils.datastructures import MultiValueDict
+from django.utils.functional import SimpleLazyObject, empty
+from django.views import View
+
+# Where Django's middleware keeps the user of `request.user` and `request.auser`.
+_USER_CACHES = ("_cached_user", "_acached_user")
+_PERMISSION_CACHES = ("_perm_cache", "_user_perm_cache", "_group_perm_cache")
+
+
+class RequestState:
+    """The requests and class-based views among some arguments, as they are before the first attempt."""
+
+    def __init__(self, arguments: Iterable[object]) -> None:
+        holders = _holders(arguments)
+        self._requests = [each for each in holders if isinstance(each, HttpRequest)]
+        self._bodies = [(body, body.tell()) for body in map(_recorded_body, self._requests) if body]
+        self._files = [(file, file.tell()) for each in self._requests for file in _files(each)]
+        self._has_saved_session = False
+        for request in self._requests:
+            if hasattr(messages := getattr(request, "_messages", None), "__dict__"):
+                holders += [messages, *getattr(messages, "storages", ())]
+            if isinstance(session := getattr(request, "session", None), SessionBase):
+                holders.append(session)
+                if not _is_rolled_back(session):
+                    self._note_saves(session)
+        self._attributes = [_Attributes(each) for each in holders]
+
+    def _note_saves(self, session: SessionBase) -> None:
+        save = session.save
+
+        def note_and_save(*args: Any, **kwargs: Any) -> Any:
+            self._has_saved_session = True
+            return save(*args, **kwargs)
+
+        session.save = note_and_save
+
+    def obstacle(self) -> str | None:
+        """Return why the request cannot be restored; None if it can."""
+        if any(map(_is_used_up, (file for file, _ in self._files))):
+            return "it has closed or moved an uploaded file"
+        if self._has_saved_session:
+            return "it has saved a session outside of the database"
+        return None
+
+    def restore(self) -> None:
+        """Undo what an attempt has changed. Call it in the new transaction, whose commit checks what it loads."""
+        kept = [file for file, _ in self._files]
+        for request in self._requests:
+            for file in _files(request):
+                if not any(file is each for each in kept):
+                    file.close()  # the next attempt parses the body again
+        for attributes in self._attributes:
+            attributes.restore()
+        for body, position in (*self._bodies, *self._files):
+            body.seek(position)
+
+
+def _holders(arguments: Iterable[object]) -> list[Any]:
+    """Return the requests, and what wraps them: views of classes, and the requests of Django REST framework."""
+    found: dict[int, Any] = {}
+    for value in arguments:
+        # Not isinstance, which would evaluate a lazy object.
+        if issubclass(type(value), View):
+            found[id(value)] = value
+            value = getattr(value, "request", None)
+        inner = getattr(value, "__dict__", {}).get("_request")
+        if isinstance(inner, HttpRequest):
+            found[id(inner)] = inner
+        if issubclass(type(value), HttpRequest) or isinstance(inner, HttpRequest):
+            found[id(value)] = value
+    return list(found.values())
+
+
+def _is_rolled_back(session: SessionBase) -> bool:
+    """Return whether a failed attempt leaves nothing of a session that it has saved. A cache or a file keeps it."""
+    if isinstance(session, cached_db.SessionStore):
+        return False
+    return isinstance(session, (db.SessionStore, signed_cookies.SessionStore))
+
+
+def _files(request: HttpRequest) -> list[UploadedFile]:
+    """Return the open files that were uploaded, if the body is parsed."""
+    parsed = vars(request).get("_files") or MultiValueDict()
+    return [file for _, files in parsed.lists() for file in files if not file.closed]
+
+
+def _is_used_up(file: UploadedFile) -> bool:
+    is_on_disk = isinstance(file, TemporaryUploadedFile)
+    return bool(file.closed or (is_on_disk and not os.path.exists(file.temporary_file_path())))
+
+
+class _Attributes:
+    """The attributes of an object, with the contents of its dicts and lists."""
+
+    def __init__(self, holder: object) -> None:
+        self._holder = holder
+        self._values = dict(vars(holder))
+        self._saved = {name: _saved(value) for name, value in self._values.items()}
+        if isinstance(holder, SessionBase):
+            # Changes of a middleware have to stay. Without any, the session is loaded again.
+            self._values.pop("_session_cache", None)
+            self._saved.pop("_session_cache", None)
+            self._session = copy.deepcopy(holder._session) if holder.modified else None
+        # The objects that lazy attributes have given to an attempt.
+        self._used: list[Model] = []
+
+    def restore(self) -> None:
+        attributes = vars(self._holder)
+        for value in (*attributes.values(), *self._values.values()):
+            if isinstance(used := _evaluated(value), Model):
+                self._used.append(used)
+        attributes.clear()
+        for name, value in self._values.items():
+            if name not in _USER_CACHES:
+                attributes[name] = self._restored(value, self._saved[name])
+        if isinstance(self._holder, SessionBase) and self._session is not None:
+            attributes["_session_cache"] = copy.deepcopy(self._session)
+
+    def _restored(self, value: Any, saved: Any) -> Any:
+        if isinstance(value, SimpleLazyObject):
+            return SimpleLazyObject(lambda: self._evaluate_again(value))
+        if isinstance(value, Model):
+            return _reloaded(saved)
+        # In place, since others refer to these: META is the environment of WSGI.
+        if isinstance(value, dict) and saved is not None:
+            dict.clear(value)
+            dict.update(value, _saved_items(value, saved))
+        elif isinstance(value, list):
+            value[:] = saved
+        return value
+
+    def _evaluate_again(self, lazy: SimpleLazyObject) -> Any:
+        value = lazy._setupfunc()
+        # A middleware may keep its object where the request does not show it.
+        if any(_evaluated(value) is each for each in self._used):
+            return _reloaded(_evaluated(value))
+        return value
+
+
+def _saved(value: Any) -> Any:
+    if isinstance(value, SimpleLazyObject):
+        return None
+    if type(value) is dict or isinstance(value, MultiValueDict):
+        return _saved_items(value, value)
+    return copy.copy(value) if isinstance(value, (Model, list)) else None
+
+
+def _saved_items(original: dict[Any, Any], items: dict[Any, Any]) -> dict[Any, Any]:
+    has_lists = isinstance(original, MultiValueDict)
+    return {key: list(value) if has_lists else value for key, value in dict.items(items)}
+
+
+def _evaluated(value: Any) -> Any:
+    """Return the object behind a lazy one; None if it has none yet."""
+    while isinstance(value, SimpleLazyObject):
+        value = value._wrapped
+    return None if value is empty else value
+
+
+def _reloaded(instance: Model) -> Model:
+    """Return a copy with the fields that the database has now, and without cached relations and permissions."""
+    fresh = copy.copy(instance)
+    if not fresh._state.adding:
+        fresh.refresh_from_db()
+        fresh._state.fields_cache.clear()
+    for name in _PERMISSION_CACHES:
+        vars(fresh).pop(name, None)
+    return fresh
+
+
+def _recorded_body(request: HttpRequest) -> Any:
+    """Return the stream of the body, after making sure that it can seek; None if there is none to read."""
+    stream = vars(request).get("_stream")
+    if stream is None or getattr(stream, "closed", False):
+        return None
+    can_seek = hasattr(stream, "seekable") and stream.seekable()
+    request._stream = _OpenStream(stream) if can_seek else _RecordedStream(stream)
+    return request._stream
+
+
+class _OpenStream:
+    """A stream that can seek. It stays open when Django has read the body; the server closes it."""
+
+    def __init__(self, stream: Any) -> None:
+        self.read, self.readline = stream.read, stream.readline
+        self.seek, self.tell, self.seekable = stream.seek, stream.tell, stream.seekable
+
+    def close(self) -> None:
+        """Stay open for the next attempt."""
+
+
+class _RecordedStream:
+    """A stream that keeps what was read from it, so that it can be read again."""
+
+    def __init__(self, stream: Any) -> None:
+        self._stream = stream
+        self._record = SpooledTemporaryFile(settings.FILE_UPLOAD_MAX_MEMORY_SIZE)  # noqa: SIM115
+        self.seek, self.tell = self._record.seek, self._record.tell
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        return self._continued(self._record.read(-1 if size is None else size), size, "read")
+
+    def readline(self, size: int | None = -1, /) -> bytes:
+        line = self._record.readline(-1 if size is None else size)
+        return line if line.endswith(b"\n") else self._continued(line, size, "readline")
+
+    def _continued(self, known: bytes, size: int | None, method: str) -> bytes:
+        if len(known) == size:
+            return known
+        limit = () if size is None or size < 0 else (size - len(known),)
+        rest: bytes = getattr(self._stream, method)(*limit)
+        self._record.write(rest)
+        return known + rest
+
+    def close(self) -> None:
+        """Stay open for the next attempt."""
+
+    def __del__(self) -> None:
+        self._record.close()

@@ -1,0 +1,42 @@
+"""NAME beside HOST is the name of the database, and tests stay away from it."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Any
+
+import pytest
+from django.db import ProgrammingError, connections
+
+import pyrqlite
+from django_rqlite.base import DatabaseWrapper
+
+
+def named(url: str, name: str, **test: Any) -> Any:
+    given = connections["other"].settings_dict
+    host = url.removeprefix("http://")
+    changes = {"HOST": host, "NAME": name, "TEST": {**given["TEST"], **test}}
+    return DatabaseWrapper({**given, **changes}, name)
+
+
+@pytest.fixture(autouse=True)
+def app(url: str) -> None:
+    with closing(named(url, "app")) as connection:
+        connection.cursor().execute("CREATE TABLE sale (x)")
+
+
+def test_another_name_is_refused(url: str) -> None:
+    with closing(named(url, "test")) as test, pytest.raises(ProgrammingError, match="name 'app'"):
+        test.cursor().execute("DROP TABLE sale")
+
+
+def test_tests_do_not_empty_a_database_of_another_name(url: str) -> None:
+    elsewhere = named("http://127.0.0.1:1", "app", NAME=f"{url}/?name=test")
+    with pytest.raises(pyrqlite.ProgrammingError, match="name 'app'"):
+        elsewhere.creation._create_test_db(0, autoclobber=True)
+
+
+def test_a_mirror_leaves_the_cluster(url: str) -> None:
+    with closing(named(url, "app", MIRROR="other")) as mirror:
+        mirror.creation.set_as_test_mirror(connections["other"].settings_dict)
+        assert mirror.get_connection_params()["target"] == ":memory:django-other"

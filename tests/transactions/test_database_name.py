@@ -1,0 +1,84 @@
+"""Two names never share the one database of a cluster."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine, exc, inspect
+
+from pyrqlite import Connection, ProgrammingError
+from tests.servers import RunningServer
+from tests.transactions.clients import Connect, counting, query
+
+INSERT = "INSERT INTO plain VALUES (1, 1)"
+REFUSED = "has the name 'app', not 'test': nothing was applied"
+WRITES: dict[str, Callable[[Connection], Any]] = {
+    "insert": lambda each: each.execute(INSERT),
+    "returning": lambda each: each.execute(f"{INSERT} RETURNING x"),
+    "many": lambda each: each.executemany("INSERT INTO plain VALUES (?, 1)", [(1,), (2,)]),
+    "drop": lambda each: each.execute("DROP TABLE plain"),
+    "script": lambda each: each.executescript("DELETE FROM plain; DROP TABLE t"),
+    "transaction": lambda each: [each.execute(sql) for sql in ("BEGIN", INSERT, "COMMIT")],
+    "queue": lambda each: each.execute(INSERT, queue=True, wait=True),
+    "keys off": lambda each: [each.execute(sql) for sql in ("PRAGMA foreign_keys = OFF", INSERT)],
+}
+
+
+@pytest.mark.parametrize("exactly_once", [False, True])
+@pytest.mark.parametrize("way", WRITES)
+def test_only_one_name_wins(way: str, exactly_once: bool, connect: Connect) -> None:
+    app = connect(autocommit=True, name="app")
+    test = connect(autocommit=True, name="test", exactly_once=exactly_once)
+    assert query(app, "SELECT * FROM plain") == query(test, "SELECT * FROM plain") == []
+    app.execute(INSERT)  # both have seen a database without a name
+    with pytest.raises(ProgrammingError, match=REFUSED):
+        WRITES[way](test)
+    assert query(app, "SELECT * FROM plain") == [(1, 1)]
+    assert query(app, "SELECT * FROM t") == []
+
+
+@pytest.mark.parametrize("way", WRITES)
+def test_each_write_records_the_name(way: str, connect: Connect, other: Connection) -> None:
+    WRITES[way](connect(autocommit=True, name="app"))
+    with pytest.raises(ProgrammingError, match=REFUSED):
+        connect(name="test").execute("SELECT 1")
+    other.execute("INSERT INTO u (name) VALUES ('without a name')")
+
+
+def test_load_forgets_the_name(connect: Connect) -> None:
+    app, test = (connect(autocommit=True, name=name) for name in ("app", "test"))
+    app.execute(INSERT)
+    backup = io.BytesIO()
+    app.admin.backup(backup)
+    with pytest.raises(ProgrammingError, match=REFUSED):
+        test.admin.load(io.BytesIO(backup.getvalue()))
+    app.admin.load(io.BytesIO(backup.getvalue()))
+    test.execute(INSERT)
+    with pytest.raises(ProgrammingError, match="has the name 'test', not 'app'"):
+        app.execute(INSERT)
+
+
+def test_a_name_costs_no_request_for_each_statement(connect: Connect) -> None:
+    app = connect(autocommit=True, name="app")
+    sent = counting(app)
+    for _ in range(3):  # the first rounds load the schema
+        sent.requests.clear()
+        app.execute(INSERT)
+        app.execute("SELECT * FROM plain")
+    assert sent.paths == ["/db/execute", "/db/query"]
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+def test_urls_of_sqlalchemy(scheme: str, server: RunningServer) -> None:
+    address = server.url.replace("http", scheme)
+    app, test = (create_engine(f"{address}/{name}") for name in ("app", "test"))
+    with app.begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE sale (id INTEGER PRIMARY KEY)")
+    with pytest.raises(exc.ProgrammingError, match=REFUSED), test.begin() as connection:
+        connection.exec_driver_sql("DROP TABLE sale")
+    assert inspect(app).get_table_names() == ["sale"]
+    app.dispose()
+    test.dispose()

@@ -1,0 +1,75 @@
+"""A retry helper repeats nothing once a write was committed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import pytest
+
+from pyrqlite import Attempts, Connection, IntegrityError, SerializationError
+from tests.transactions.clients import Connect, as_another_client, query
+from tests.worlds import World
+
+INSERT = "INSERT INTO plain VALUES (1, 1)"
+
+
+def with_conflict(
+    other: Connection, first: Callable[[Connection], object]
+) -> Callable[[Connection], None]:
+    """Return a function that calls `first`, and has a conflict in its first attempt."""
+    other.execute("INSERT INTO t VALUES (1, 0, 'x')")
+
+    def function(connection: Connection) -> None:
+        first(connection)
+        ((seen,),) = query(connection, "SELECT a FROM t")
+        as_another_client(other.execute, "UPDATE t SET a = 10")
+        connection.execute("UPDATE t SET a = ?", (seen + 1,))
+
+    return function
+
+
+@pytest.mark.parametrize("way", ["autocommit", "script", "commit", "helper", "queue"])
+def test_write_of_another_connection(
+    way: str, one: Connection, other: Connection, connect: Connect, world: World
+) -> None:
+    second = connect()
+    writes: dict[str, Callable[[Connection], object]] = {
+        "autocommit": lambda _: other.execute(INSERT),
+        "script": lambda _: other.executescript(INSERT),
+        "commit": lambda _: second.execute(INSERT).connection.commit(),
+        "helper": lambda _: world.run_transaction(second, lambda each: each.execute(INSERT)),
+        "queue": lambda _: other.execute(INSERT, queue=True, wait=True),
+    }
+    with pytest.raises(SerializationError) as raised:
+        world.run_transaction(one, with_conflict(other, writes[way]))
+    assert "not run again" in raised.value.__notes__[0]
+    assert query(other, "SELECT count(*) FROM plain") == [(1,)]
+
+
+def test_reads_and_refused_writes_do_not_count(
+    one: Connection, other: Connection, connect: Connect, world: World
+) -> None:
+    second = connect()
+
+    def first(connection: Connection) -> None:
+        query(second, "SELECT * FROM plain")
+        second.commit()
+        with suppress(IntegrityError):
+            other.execute("INSERT INTO t (id) VALUES (1)")
+
+    world.run_transaction(one, with_conflict(other, first))
+    assert query(other, "SELECT a FROM t") == [(11,)]
+
+
+@pytest.mark.parametrize(
+    ("sql", "writes"),
+    [
+        (" (select 1) FOR UPDATE", False),
+        ("WITH a AS (SELECT 1) SELECT * FROM a", False),
+        ("WITH a AS (DELETE FROM t RETURNING x) SELECT * FROM a", True),
+        ("CALL something()", True),
+    ],
+)
+def test_statements_of_other_databases(sql: str, writes: bool) -> None:
+    assert Attempts.may_write(sql) is writes
