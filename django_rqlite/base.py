@@ -16,7 +16,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.sqlite3.base import FORMAT_QMARK_REGEX
 from django.db.backends.sqlite3.base import DatabaseWrapper as SQLiteWrapper
 from django.db.backends.utils import debug_transaction
-from django.db.utils import OperationalError
+from django.db.utils import Error, OperationalError
 from django.utils.asyncio import async_unsafe
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
 from django.utils.functional import cached_property
@@ -229,6 +229,9 @@ class DatabaseWrapper(SQLiteWrapper):
         """
         if self.errors_occurred and not self.settings_dict["CONN_HEALTH_CHECKS"]:
             self.close()
+        driver = self.connection
+        if not (driver is None or driver.closed or driver.in_transaction or self.in_atomic_block):
+            driver.rollback()  # the next request must not hear of a write that was interrupted
         super().close_if_unusable_or_obsolete()
 
     def is_usable(self) -> bool:
@@ -240,6 +243,15 @@ class DatabaseWrapper(SQLiteWrapper):
         return True
 
     # Transactions.
+
+    def _commit(self) -> None:
+        try:
+            super()._commit()
+        except BaseException as error:
+            # Django rolls back only after its own errors, not after that of a signal handler.
+            if not isinstance(error, Error) and self.connection is not None:
+                self.connection.rollback()
+            raise
 
     def _savepoint_allowed(self) -> bool:
         return BaseDatabaseWrapper._savepoint_allowed(self)

@@ -213,11 +213,12 @@ class Connection(BaseConnection[R]):
         self.run(lock_name(self.session, name))
 
     def rollback(self) -> None:
-        """Roll back the open transaction.
+        """Roll back the open transaction, and forget an interrupted write: the next statement does not report it.
 
         Raises ProgrammingError if the connection is closed.
         """
         with self._lock:
+            self.session.interrupted_writes = []  # in a pool, the next statement is another user's
             rollback(self.session)
             self._release_locks()
 

@@ -27,6 +27,7 @@ import pyrqlite
 from pyrqlite import aio
 from pyrqlite.aio.connection import call_with_retry
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
+from sqlalchemy_rqlite.pool import AnyLoopPool
 from sqlalchemy_rqlite.retry import conflict_policy, new_attempts, noting_commit
 
 if TYPE_CHECKING:
@@ -155,7 +156,7 @@ class RqliteDialect_aiopyrqlite(RqliteDialect):
     @classmethod
     def get_pool_class(cls, url: URL) -> type[pool.Pool]:
         """Return the class of the connection pool."""
-        return pool.AsyncAdaptedQueuePool
+        return AnyLoopPool
 
     def get_driver_connection(self, connection: DBAPIConnection) -> Any:
         """Return the driver's own connection."""

@@ -315,7 +315,7 @@ class RqliteDialect(Reflection):
         """Commit, or roll back after an error: SQLAlchemy then returns the connection to its pool as it is."""
         try:
             dbapi_connection.commit()
-        except pyrqlite.Error:
+        except Exception:  # a signal handler may raise any class
             if not dbapi_connection.closed:
                 dbapi_connection.rollback()
             raise

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from pyrqlite._cluster.cluster import Cluster, transport_options
@@ -68,17 +68,40 @@ def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
     return _of_running_loop().acquire(cluster, lambda: AsyncioTransport(transport_options(options)))
 
 
-async def release(cluster: Cluster, transport: AsyncTransport, then: Callable[[], object]) -> None:
-    """Return what `acquire` gave, in the same loop.
+@contextmanager
+def borrowed(options: Options, cluster: Cluster) -> Iterator[AsyncTransport]:
+    """Return a context with the running loop's transport, for a connection that another loop has opened."""
+    transports = _of_running_loop()
+    transport = transports.acquire(cluster, lambda: AsyncioTransport(transport_options(options)))
+    try:
+        yield transport
+    finally:
+        transports.release(cluster, transport, keep=True)
+
+
+def _release(cluster: Cluster, transport: AsyncioTransport) -> None:
+    # If the last connection is closed while requests are running, that ends them.
+    _of_running_loop().release(cluster, transport, keep=not transport.is_busy)
+
+
+async def release(
+    loop: asyncio.AbstractEventLoop,
+    cluster: Cluster,
+    transport: AsyncTransport,
+    then: Callable[[], object],
+) -> None:
+    """Return what `acquire` gave in `loop`.
 
     `then` is called after the embedded server has finished all calls, even if this is cancelled.
     """
     try:
-        if isinstance(transport, AsyncioTransport):
-            # If the last connection is closed while requests are running, that ends them.
-            _of_running_loop().release(cluster, transport, keep=not transport.is_busy)
-        else:
+        if not isinstance(transport, AsyncioTransport):
             await transport.close()
+        elif loop is asyncio.get_running_loop():
+            _release(cluster, transport)
+        else:
+            with suppress(RuntimeError):  # the loop was closed, and its sockets with it
+                loop.call_soon_threadsafe(_release, cluster, transport)
     finally:
         last = transport.last if isinstance(transport, AsyncEmbeddedTransport) else None
         if last is None or last.done():

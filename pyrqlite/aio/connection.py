@@ -12,6 +12,7 @@ from pyrqlite._connection_base import BaseConnection
 from pyrqlite._engine.attempts import Attempts
 from pyrqlite._engine.database import Database, acquire, check_same_server, release
 from pyrqlite._engine.read import last_write
+from pyrqlite._engine.session import Session
 from pyrqlite._engine.transaction.control import (
     abandon_block,
     close_block,
@@ -48,8 +49,8 @@ T = TypeVar("T")
 
 
 class AsyncConnection(BaseConnection[R]):
-    """A connection to a cluster, for the event loop that opened it. It is cheap: the connections of one loop to one
-    cluster share their sockets.
+    """A connection to a cluster, for any event loop. It is cheap: the connections of one loop to one cluster share
+    their sockets.
 
     In autocommit mode, tasks may share it. A transaction belongs to one task: if a second task uses the connection
     at the same time, it gets a ProgrammingError.
@@ -58,7 +59,7 @@ class AsyncConnection(BaseConnection[R]):
 
     If a write or a commit is cancelled after it was sent, the driver finds out whether it was applied. If so, the
     next statement raises OutcomeUnknownError, once, and does not run. With `exactly_once=False` it raises that
-    in both cases.
+    in both cases. After `rollback` it is not raised.
     """
 
     _cursor_class = AsyncCursor
@@ -79,7 +80,8 @@ class AsyncConnection(BaseConnection[R]):
         def cursor(self, *arguments: Any, **options: Any) -> Any: ...
 
     def __init__(self, options: Options[R]) -> None:
-        self.loop = asyncio.get_running_loop()
+        # The loop that has used it last, and the one that has opened it, whose transport it holds.
+        self.loop = self._first_loop = asyncio.get_running_loop()
         # The statements that are running, and whether the only one is part of a transaction.
         self._running = 0
         self._alone = False
@@ -104,31 +106,34 @@ class AsyncConnection(BaseConnection[R]):
         :meta private:
         """
         flow = self._with_recovery(self.session, flow)
-        self._check_loop()
         alone = not self._mode.autocommit or self._transaction is not None
-        if self._alone or (alone and self._running):
-            raise ProgrammingError(
-                "another task is using this connection, and a transaction belongs to one task: open a connection "
-                "for each task; they share their sockets"
-            )
-        self._running += 1
-        self._alone = alone
+        with self._lock:  # the other task may be in another thread
+            if self._alone or (alone and self._running):
+                raise ProgrammingError(
+                    "another task is using this connection, and a transaction belongs to one task: open a "
+                    "connection for each task; they share their sockets"
+                )
+            self._running += 1
+            self._alone = alone
         try:
-            return await run(flow, self._transport.send)
+            return await self._run_in_loop(self.session, flow)
         except Error:
             raise
         except BaseException:
             self._note_interruption()
             raise
         finally:
-            self._running -= 1
-            self._alone = False
+            with self._lock:
+                self._running -= 1
+                self._alone = False
 
-    def _check_loop(self) -> None:
-        if asyncio.get_running_loop() is not self.loop:
-            raise ProgrammingError(
-                "this connection belongs to another event loop: open one in each loop"
-            )
+    async def _run_in_loop(self, session: Session, flow: Flow[T]) -> T:
+        """Run a flow with the sockets of the running loop."""
+        self.loop = loop = asyncio.get_running_loop()
+        if loop is self._first_loop or self.options.is_embedded:
+            return await run(flow, self._transport.send)
+        with _transports.borrowed(self.options, session.cluster) as transport:
+            return await run(flow, transport.send)
 
     async def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
@@ -159,19 +164,17 @@ class AsyncConnection(BaseConnection[R]):
 
         Raises ProgrammingError if the statement is not a query, and the errors of `execute`.
         """
-        self._check_loop()
-        changed = asyncio.Event()
+        loop, changed = asyncio.get_running_loop(), asyncio.Event()
 
         def notify() -> None:
             with suppress(RuntimeError):  # the loop was closed
-                self.loop.call_soon_threadsafe(changed.set)
+                loop.call_soon_threadsafe(changed.set)
 
         watch = WatchedQuery(self.session, self.defaults, notify)
         try:
             while True:
                 changed.clear()
-                self.session  # noqa: B018  (raises on a closed connection)
-                outcome = await run(watch.read(operation, parameters), self._transport.send)
+                outcome = await self._run_in_loop(self.session, watch.read(operation, parameters))
                 if outcome is not None:
                     yield self._rows_of(outcome)
                 await changed.wait()
@@ -213,10 +216,11 @@ class AsyncConnection(BaseConnection[R]):
         await self.run(lock_name(self.session, name))
 
     async def rollback(self) -> None:
-        """Roll back the open transaction.
+        """Roll back the open transaction, and forget a cancelled write: the next statement does not report it.
 
         Raises ProgrammingError if the connection is closed.
         """
+        self.session.interrupted_writes = []  # in a pool, the next statement is another user's
         rollback(self.session)
         await self._release_locks()
 
@@ -226,7 +230,7 @@ class AsyncConnection(BaseConnection[R]):
 
     async def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        await run(release_locks(self.session), self._transport.send)
+        await self._run_in_loop(self.session, release_locks(self.session))
 
     @property
     def admin(self) -> AsyncAdmin:
@@ -281,14 +285,15 @@ class AsyncConnection(BaseConnection[R]):
         It rolls back an open transaction. If that loses writes, it warns with UncommittedWarning.
         Later statements raise ProgrammingError.
         """
-        if not self.closed:
-            self._check_loop()
         session = self._detach()
         if session is None:
             return
-        await run(release_locks(session), self._transport.send)
+        await self._run_in_loop(session, release_locks(session))
         await _transports.release(
-            session.cluster, self._transport, lambda: release(self.options, session.database)
+            self._first_loop,
+            session.cluster,
+            self._transport,
+            lambda: release(self.options, session.database),
         )
 
     async def __aenter__(self) -> Self:
@@ -392,7 +397,7 @@ class Connecting(Generic[R]):
 
 @takes_options(Options)
 def connect(options: Options[R]) -> Connecting[R]:
-    """Open a connection in the running event loop. Nothing is sent before it is needed.
+    """Open a connection. Nothing is sent before it is needed.
 
     Write `await connect(...)`, or `async with connect(...) as connection`, which closes it at its end.
 

@@ -218,22 +218,19 @@ class TestLoops:
             thread.join()
         assert found == [1] * 80
 
-    def test_connection_belongs_to_one(self, url: str) -> None:
+    def test_connection_serves_each(self, url: str) -> None:
         loop = asyncio.new_event_loop()
 
         async def connect() -> AsyncConnection:
             return await aio.connect(url, autocommit=True)
 
         async def elsewhere() -> None:
-            with pytest.raises(ProgrammingError, match="another event loop"):
-                await connection.execute("SELECT 1")
-            with pytest.raises(ProgrammingError, match="another event loop"):
-                await connection.close()
+            assert await count(connection) == 1
 
         connection = loop.run_until_complete(connect())
         asyncio.run(elsewhere())
         assert loop.run_until_complete(count(connection)) == 1
-        loop.run_until_complete(connection.close())
+        asyncio.run(connection.close())
         loop.close()
 
     def test_uvloop(self, url: str) -> None:

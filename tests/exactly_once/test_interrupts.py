@@ -16,6 +16,7 @@ import tenacity
 
 import pyrqlite
 from pyrqlite import Error, OutcomeUnknownError
+from pyrqlite._engine.transaction.control import rollback
 from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.connection import Connection
 from pyrqlite.node import Node
@@ -112,7 +113,7 @@ def test_every_point(work: str, exactly_once: bool) -> None:
         while True:
             with Interrupting(number) as interrupting:
                 WORKS[work](connection)
-            connection.rollback()
+            rollback(connection.session)  # the method would forget the write
             said = told(connection)
             after = count(connection)  # it is said once
             if not interrupting.happened:

@@ -291,8 +291,11 @@ def _read_stored(
     snapshot: Snapshot,
 ) -> Flow[Outcome]:
     """Run a query without the writes of the transaction."""
-    if session.has_conflicted:  # a follower may be late, and cause the same conflict again
-        options = options.replace(level="strong", freshness=None, freshness_strict=False)
+    is_local = options.allows_local and session.database.local is not None
+    if session.has_conflicted and (is_local or options.read_kind is not RequestKind.READ):
+        # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
+        level = "weak" if transaction.history.has_used_data else "strong"
+        options = options.replace(level=level, freshness=None, freshness_strict=False)
     count = len(snapshot.items)
     if count:
         snapshot.items = [*snapshot.items, *transaction.probes()]

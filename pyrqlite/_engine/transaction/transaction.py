@@ -247,6 +247,8 @@ class Transaction:
         """
         if isinstance(self.error, SerializationError):
             self._note_conflict(self.error)
+        elif self.history.has_used_data:  # it was the next one; a pool's ping is not
+            self._session.has_conflicted = self._session.has_failed_write = False
         self.discard()
 
     def discard(self) -> None:

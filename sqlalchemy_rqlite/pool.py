@@ -1,0 +1,85 @@
+"""The pool of asyncio engines. SQLAlchemy's own belongs to the first event loop in which a task has to wait."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from sqlalchemy.pool import AsyncAdaptedQueuePool, ConnectionPoolEntry
+from sqlalchemy.util import await_only
+from sqlalchemy.util.queue import Empty, Queue
+
+T = TypeVar("T")
+
+
+class _AnyLoopQueue(Queue[T]):
+    """A queue for which the tasks of any loops and threads can wait."""
+
+    def __init__(self, maxsize: int = 0, use_lifo: bool = False) -> None:
+        super().__init__(maxsize, use_lifo)
+        self._waiting: deque[Future[None]] = deque()
+
+    def put(self, item: T, block: bool = True, timeout: float | None = None) -> None:
+        """Add an item. Raises Full: a pool never waits here."""
+        super().put(item, False)
+        self._wake_next()
+
+    def get(self, block: bool = True, timeout: float | None = None) -> T:
+        """Remove an item and return it. Raises Empty if none comes within `timeout` seconds."""
+        if not block:
+            return super().get(False)
+        try:
+            return await_only(self._next_item(timeout))
+        except TimeoutError:
+            raise Empty from None
+        finally:
+            self._wake_next()  # this task may have been woken and cancelled at once
+
+    async def _next_item(self, timeout: float | None) -> T:
+        async with asyncio.timeout(timeout):
+            while True:
+                with self.mutex:
+                    with suppress(Empty):
+                        return super().get(False)
+                    turn: Future[None] = Future()
+                    self._waiting.append(turn)
+                try:
+                    await asyncio.wrap_future(turn)
+                finally:
+                    turn.cancel()
+
+    def _wake_next(self) -> None:
+        with self.mutex:
+            while self._waiting and not self.empty():
+                turn = self._waiting.popleft()
+                if turn.set_running_or_notify_cancel():
+                    turn.set_result(None)
+                    return
+
+
+class AnyLoopPool(AsyncAdaptedQueuePool):
+    """An `AsyncAdaptedQueuePool` for several event loops, one after another or in several threads."""
+
+    _queue_class = _AnyLoopQueue
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._has_connected = False
+        self._turn = _AnyLoopQueue[None]()
+        self._turn.put(None)
+
+    def _create_connection(self) -> ConnectionPoolEntry:
+        if not self._has_connected:
+            # SQLAlchemy guards the first connection with an asyncio.Lock, for which only one loop can wait.
+            self._turn.get()
+            try:
+                if not self._has_connected:
+                    entry = super()._create_connection()
+                    self._has_connected = True
+                    return entry
+            finally:
+                self._turn.put(None)
+        return super()._create_connection()

@@ -1,0 +1,154 @@
+"""A connection from a pool serves any event loop, and carries nothing over from its last user."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from typing import Any
+
+import pytest
+from sqlalchemy import Engine, create_engine, exc, text
+from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
+
+import pyrqlite
+from pyrqlite._transport.io import Request, RequestKind, Response
+from pyrqlite.node import Node
+from tests.counts.meter import measure
+from tests.dialect.conftest import MakeEngine
+from tests.servers import RunningServer
+from tests.worlds import World, give_transports_back, replace_transport
+
+READ = text("SELECT n FROM t")
+
+
+class TimeLimit(Exception):
+    """What the signal handler of a task queue raises."""
+
+
+class Limited:
+    """A transport that is interrupted when a write has been applied."""
+
+    def __init__(self, inner: Any) -> None:
+        self._inner, self.close = inner, inner.close
+
+    def send(self, node: Node, request: Request) -> Response:
+        response: Response = self._inner.send(node, request)
+        if request.kind is not RequestKind.READ and b"UPDATE t" in (request.body or b""):
+            raise TimeLimit
+        return response
+
+
+@contextmanager
+def time_limit(connection: Any) -> Iterator[None]:
+    """Interrupt the next UPDATE that this connection of the driver sends."""
+    replace_transport(connection, Limited)
+    with pytest.raises(TimeLimit):
+        yield
+    give_transports_back()
+
+
+@pytest.fixture(autouse=True)
+def other(server: RunningServer) -> Iterator[pyrqlite.Connection]:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.executescript(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0)"
+        )
+        yield connection
+
+
+def async_engine(url: str, **options: Any) -> AsyncEngine:
+    return create_async_engine(f"sqlite+rqlite://{url.partition('://')[2]}", **options)
+
+
+async def increment(engine: AsyncEngine, tasks: int) -> None:
+    async def one() -> None:
+        async with engine.begin() as connection:
+            await connection.execute(text("UPDATE t SET n = n + 1"))
+
+    await asyncio.gather(*[one() for _ in range(tasks)])
+
+
+class TestLoops:
+    def test_one_after_another(self, url: str, other: pyrqlite.Connection) -> None:
+        engine = async_engine(url, pool_size=1, max_overflow=0)
+        for _ in range(3):
+            asyncio.run(increment(engine, 3))  # two of them wait for the pool
+        asyncio.run(engine.dispose())
+        assert other.execute("SELECT n FROM t").fetchall() == [(9,)]
+
+    def test_in_threads(self, url: str, other: pyrqlite.Connection) -> None:
+        engine = async_engine(url, pool_size=3, max_overflow=0)
+        start = threading.Barrier(4)
+
+        def work(_: int) -> None:
+            start.wait()
+            for _ in range(2):
+                asyncio.run(increment(engine, 2))
+
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(work, range(4)))
+        asyncio.run(engine.dispose())
+        assert other.execute("SELECT n FROM t").fetchall() == [(16,)]
+
+    def test_waiting_for_the_pool_ends(self, url: str) -> None:
+        engine = async_engine(url, pool_size=1, max_overflow=0, pool_timeout=0)
+
+        async def main() -> None:
+            async with engine.connect():
+                with pytest.raises(exc.TimeoutError):
+                    await engine.connect()
+            await increment(engine, 1)
+            await engine.dispose()
+
+        asyncio.run(main())
+
+
+class TestInterruptions:
+    @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
+    def test_engine(self, make_engine: MakeEngine, level: str) -> None:
+        engine = make_engine(isolation_level=level)
+        with engine.connect() as connection, time_limit(connection.connection.driver_connection):
+            connection.execute(text("UPDATE t SET n = 1"))
+            connection.commit()
+        with engine.connect() as connection:
+            assert connection.scalar(READ) == 1
+
+    @pytest.mark.parametrize("exactly_once", [False, True])
+    def test_rollback_forgets_them(
+        self, server: RunningServer, world: World, exactly_once: bool
+    ) -> None:
+        with closing(world.connect(server.url, exactly_once=exactly_once)) as connection:
+            connection.execute("UPDATE t SET n = 1")
+            with time_limit(connection):
+                connection.commit()
+            connection.rollback()
+            connection.execute("UPDATE t SET n = n + 1")
+            connection.commit()
+            assert connection.execute("SELECT n FROM t").fetchall() == [(2,)]
+
+
+@pytest.mark.parametrize(("query", "entries"), [("", 0), ("?level=auto", 1)])
+def test_reads_after_a_conflict(
+    url: str, other: pyrqlite.Connection, query: str, entries: int
+) -> None:
+    engine: Engine = create_engine(url + query)
+    with engine.begin() as connection:  # the driver makes its tables
+        connection.execute(text("UPDATE t SET n = 1"))
+    with engine.connect() as connection:
+        connection.execute(text(f"UPDATE t SET n = {connection.scalar(READ) + 1}"))
+        other.execute("UPDATE t SET n = 7")
+        with pytest.raises(exc.OperationalError):
+            connection.commit()
+
+    def page() -> None:
+        with engine.connect() as connection:
+            for number in range(3):
+                connection.execute(text(f"SELECT n + {number} FROM t"))
+
+    first, second = measure(page), measure(page)
+    engine.dispose()
+    assert (first.entries, second.entries) == (entries, 0), first.requests
+    assert all(query[1:] in each.target for each in second.requests)

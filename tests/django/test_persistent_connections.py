@@ -1,0 +1,23 @@
+"""With CONN_MAX_AGE, a request does not hear of the interruptions of the one before."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from typing import Any
+
+import pytest
+from django.db import transaction
+
+from tests.dialect.test_pooled_connections import time_limit
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_time_limit(shop: Any, is_atomic: bool) -> None:
+    shop.cursor().execute("CREATE TABLE t (n)")
+    shop.cursor().execute("INSERT INTO t VALUES (0)")
+    shop.close_at, driver = None, shop.connection
+    with time_limit(driver), transaction.atomic() if is_atomic else nullcontext():
+        shop.cursor().execute("UPDATE t SET n = 1")
+    shop.close_if_unusable_or_obsolete()
+    assert shop.cursor().execute("SELECT n FROM t").fetchall() == [(1,)]
+    assert shop.connection is driver
