@@ -31,8 +31,9 @@ from django_rqlite.functions import NEEDED
 from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.operations import DatabaseOperations
 from django_rqlite.schema import DatabaseSchemaEditor
-from django_rqlite.settings import connection_parameters, transaction_mode
+from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
 from django_rqlite.validation import DatabaseValidation
+from pyrqlite.errors import hides_locals
 from pyrqlite.row import RowFactory
 
 Parameters = Sequence[Any] | Mapping[str, Any]
@@ -167,8 +168,9 @@ class DatabaseWrapper(SQLiteWrapper):
     def get_connection_params(self) -> dict[str, Any]:
         """Return the keyword arguments of the driver's `connect`."""
         self.transaction_mode = transaction_mode(self.settings_dict)
-        return connection_parameters(self.settings_dict, self.alias)
+        return with_secrets(connection_parameters(self.settings_dict, self.alias))
 
+    @hides_locals
     @async_unsafe
     def get_new_connection(self, conn_params: dict[str, Any]) -> pyrqlite.Connection:
         """Open a connection. The first one of a process also asks what the server can do."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from importlib.util import find_spec
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -11,8 +11,9 @@ from urllib.parse import quote, urlencode
 from django.db.backends.base.client import BaseDatabaseClient
 from django.db.utils import NotSupportedError
 
+from pyrqlite.errors import hides_locals
 from pyrqlite.node import Node
-from pyrqlite.options import TLS_OPTIONS, Options
+from pyrqlite.options import TLS_OPTIONS, Options, split_password
 
 _TLS = ("ca_cert", "client_cert", "client_key", "insecure")
 
@@ -23,12 +24,13 @@ class DatabaseClient(BaseDatabaseClient):
     executable_name = "rqlite"
 
     @classmethod
+    @hides_locals
     def settings_to_cmd_args_env(
         cls, settings_dict: Mapping[str, Any], parameters: Iterable[str]
     ) -> tuple[list[str], dict[str, str] | None]:
         """Return the command line of the shell, and its environment.
 
-        The command line of `rqlite` includes the password: that shell has no other way to get it.
+        Raises NotSupportedError for a password without Harlequin: `rqlite` takes it only on its command line.
         """
         from django_rqlite.settings import connection_parameters
 
@@ -36,22 +38,37 @@ class DatabaseClient(BaseDatabaseClient):
         target = str(params.get("target", ""))
         if find_spec("harlequin") is not None and not target.startswith(":memory:"):
             command = [sys.executable, "-m", "harlequin", "-a", "rqlite", *parameters]
-            return command, {"RQLITE_URL": target or _url(params)}
+            return command, _environment(target or _url(params), params.get("password"))
         if target:
             raise NotSupportedError(
                 "dbshell: a server in this process has no shell. Start it as a process of its own, by "
                 "python -m rqlite_embedded, and set its HOST and PORT."
             )
+        if params.get("password"):
+            raise NotSupportedError(
+                "dbshell: the shell rqlite would show the password to all users of this machine, on its command "
+                "line. Install Harlequin: pip install harlequin"
+            )
         node = _nodes(params)[0]
         host, _, port = node.netloc.rpartition(":")
         args = [cls.executable_name, "-H", host, "-p", port, "-s", node.scheme]
         if params.get("user"):
-            args += ["-u", f"{params['user']}:{params.get('password') or ''}"]
+            args += ["-u", f"{params['user']}:"]
         if params.get("ca_cert"):
             args += ["-c", str(params["ca_cert"])]
         if params.get("insecure"):
             args.append("-i")
         return [*args, *parameters], None
+
+
+def _environment(target: str, password: str | Callable[[], str] | None) -> dict[str, str]:
+    """Return the variables for Harlequin. Tools that print them hide the password because of its name."""
+    if not target.startswith("file:"):
+        target, in_url = split_password(target)
+        password = in_url or password
+    if not password:
+        return {"RQLITE_URL": target}
+    return {"RQLITE_URL": target, "RQLITE_PASSWORD": password() if callable(password) else password}
 
 
 def _nodes(params: Mapping[str, Any]) -> list[Node]:
@@ -60,11 +77,9 @@ def _nodes(params: Mapping[str, Any]) -> list[Node]:
 
 
 def _url(params: Mapping[str, Any]) -> str:
-    """Return the URL of the cluster, with the password and the options for TLS."""
+    """Return the URL of the cluster, with the user and the options for TLS."""
     nodes = _nodes(params)
     user = quote(str(params.get("user") or ""), safe="")
-    if params.get("password"):
-        user += f":{quote(str(params['password']), safe='')}"
     hosts = ",".join(node.netloc for node in nodes)
     options = urlencode({name: params[name] for name in ("name", *_TLS) if params.get(name)})
     return f"{nodes[0].scheme}://{user}{'@' if user else ''}{hosts}/?{options}".removesuffix("/?")

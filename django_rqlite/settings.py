@@ -10,7 +10,8 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 
-from pyrqlite.options import Options, is_database_name
+from pyrqlite.errors import hides_locals
+from pyrqlite.options import Options, Secret, is_database_name
 
 # Options of the driver that Django's own settings set.
 _DJANGO_SETTINGS = {
@@ -31,6 +32,7 @@ TRANSACTION_MODES = ("DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _IN_PROCESS = {"fk": True, "extensions": True}
 
 
+@hides_locals
 def connection_parameters(
     settings_dict: Mapping[str, Any], alias: str = DEFAULT_DB_ALIAS
 ) -> dict[str, Any]:
@@ -43,7 +45,8 @@ def connection_parameters(
         )
     params = _options(settings_dict)
     if _is_url(name):
-        return {**params, "target": name}
+        given = {key: settings_dict.get(key.upper()) for key in ("user", "password")}
+        return {**params, **{key: value for key, value in given.items() if value}, "target": name}
     if name and settings_dict["HOST"]:
         params["name"] = name
     elif name:
@@ -57,6 +60,14 @@ def connection_parameters(
     if "port" in params:
         params["port"] = _port(params["port"])
     return params
+
+
+def with_secrets(params: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the same arguments, whose repr shows no password: Django keeps them in a local variable."""
+    return {
+        key: Secret(value) if key in ("target", "password") and isinstance(value, str) else value
+        for key, value in params.items()
+    }
 
 
 def transaction_mode(settings_dict: Mapping[str, Any]) -> str | None:

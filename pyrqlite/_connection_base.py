@@ -81,7 +81,8 @@ class BaseConnection(Generic[R]):
         self.defaults = call_options(self.options)
         # The mode while there is no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
-        self._session: Session | None = self._new_session()
+        self._session: Session | None = None  # for the repr in a report, if the next line fails
+        self._session = self._new_session()
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> Session:

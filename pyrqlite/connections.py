@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite import connection
 from pyrqlite.constants import UNLIMITED_REDIRECTS
 from pyrqlite.cursors import Cursor
-from pyrqlite.errors import InterfaceError, ProgrammingError
+from pyrqlite.errors import InterfaceError, ProgrammingError, hides_locals
 from pyrqlite.options import DEFAULT_PORT, make_options
 from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
 
 if TYPE_CHECKING:
     import ssl
+    from collections.abc import Callable
 
     from pyrqlite._engine.session import Session
 
@@ -28,6 +29,7 @@ class Connection(connection.Connection):
     _cursor_class = Cursor
     _interface = "pyrqlite.dbapi2"
 
+    @hides_locals
     def __init__(
         self,
         scheme: str | None = None,
@@ -35,7 +37,7 @@ class Connection(connection.Connection):
         port: int | str | None = DEFAULT_PORT,
         ssl_context: ssl.SSLContext | None = None,
         user: str | None = None,
-        password: str | None = None,
+        password: str | Callable[[], str] | None = None,
         connect_timeout: float | str | None = None,
         timeout: float | str | None = None,
         detect_types: int = 0,

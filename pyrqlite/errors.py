@@ -3,11 +3,13 @@ for the standard library still catches them."""
 
 from __future__ import annotations
 
+import functools
 import sqlite3
 import sys
 import warnings
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple, ParamSpec, TypeVar
 
 __all__ = [
     "AccessDeniedError",
@@ -34,6 +36,10 @@ __all__ = [
     "Warning",
 ]
 
+P = ParamSpec("P")
+T = TypeVar("T")
+# The flags in `inspect` of generators, coroutines and asynchronous generators. That module is slow to import.
+_RESUMABLE = 0x20 | 0x80 | 0x200
 _LOCKED = "database is locked"
 
 
@@ -185,3 +191,38 @@ def warn(message: str, category: type[UserWarning]) -> None:
         frame = frame.f_back
         level += 1
     warnings.warn(message, category, stacklevel=level)
+
+
+def hides_locals(function: Callable[P, T]) -> Callable[P, T]:
+    """Decorate a function that sees a password: its errors lose the local variables of all frames from it on.
+
+    Reports of errors print those, as Sentry and `pytest -l` do.
+
+    :meta private:
+    """
+
+    @functools.wraps(function)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        handled = sys.exception()  # its frames are the caller's
+        try:
+            return function(*args, **kwargs)
+        except BaseException as error:
+            del args, kwargs
+            _clear_frames(error, {id(handled)})
+            raise
+
+    return call
+
+
+def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
+    if error is None or id(error) in seen:
+        return
+    import traceback
+
+    seen.add(id(error))
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        if not frame.f_code.co_flags & _RESUMABLE:  # that would close a generator
+            with suppress(RuntimeError):  # it is still running
+                frame.clear()
+    _clear_frames(error.__cause__, seen)
+    _clear_frames(error.__context__, seen)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Coroutine, Sequence
+from collections.abc import Awaitable, Coroutine, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -21,6 +21,8 @@ from harlequin.transaction_mode import HarlequinTransactionMode
 
 from pyrqlite import INTERNAL_PREFIX, Error, ProgrammingError, aio, quote_name
 from pyrqlite._sql.schema import affinity_of
+from pyrqlite.errors import hides_locals
+from pyrqlite.options import Options, resolve
 
 __all__ = ["RqliteAdapter"]
 
@@ -84,8 +86,15 @@ class RqliteConnection(HarlequinConnection):
         self.init_message = f"The leader is {leader}." if leader else ""
 
     def _connect(self, url: str) -> aio.AsyncConnection:
+        def begin() -> Awaitable[aio.AsyncConnection]:
+            # Only this frame has the URL, since `hides_locals` cannot clear that of a coroutine.
+            given = resolve(Options(url))
+            is_missing = given.user is not None and given.password is None
+            password = os.environ.get("RQLITE_PASSWORD") if is_missing else None
+            return aio.connect(url, password=password, autocommit=True)
+
         async def connect() -> aio.AsyncConnection:
-            return await aio.connect(url, autocommit=True)
+            return await begin()
 
         connection = self._run(connect())
         self._open.append(connection)
@@ -195,6 +204,7 @@ class RqliteAdapter(HarlequinAdapter):
         self._url = next(iter(conn_str), os.environ.get("RQLITE_URL", "http://localhost:4001"))
         self._read_only = read_only
 
+    @hides_locals
     def connect(self) -> RqliteConnection:
         """Open a connection, and ask the cluster whether it answers."""
         try:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 from urllib.parse import parse_qsl, unquote
 
 from pyrqlite._forks import cached_property
-from pyrqlite.errors import InterfaceError
+from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import EMBEDDED, Node, split_address
 from pyrqlite.row import R, RowFactory
 from pyrqlite.selectors import NodeSelector, make_selector
@@ -110,7 +110,11 @@ class Options(Generic[R]):
         "The HTTP port of each node for which `host` gives no port.", DEFAULT_PORT
     )
     user: str | None = _cluster_option("The user name for HTTP basic authentication.", None)
-    password: str | None = _cluster_option("The password of this user.", None, secret=True)
+    password: str | Callable[[], str] | None = _cluster_option(
+        "The password of this user, or a function that returns it. That is called again after a 401.",
+        None,
+        secret=True,
+    )
     name: str | None = _option(
         "A name for the one database of the cluster. The first write records it; another name is then an error.",
         None,
@@ -326,7 +330,7 @@ class Options(Generic[R]):
         if self.is_embedded:
             return [EMBEDDED]
         scheme = "https" if self.is_secure else "http"
-        named = (_node(scheme, part.strip(), self.port) for part in self.host.split(","))
+        named = [_node(scheme, part.strip(), self.port) for part in self.host.split(",")]
         return list(dict.fromkeys(named))
 
     @property
@@ -355,7 +359,18 @@ def is_database_name(name: object) -> bool:
     return isinstance(name, str) and re.fullmatch(r"[\w-]+", name) is not None
 
 
+class Secret(str):
+    """A text that a report of an error does not show, for a dict or a tuple that others hold."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "'***'"
+
+
 def _hashable(value: Any) -> Any:
+    if isinstance(value, str):
+        return Secret(value)  # it may be the password
     return id(value) if value.__class__.__hash__ is None else value
 
 
@@ -420,6 +435,16 @@ def _from_url(url: str) -> Mapping[str, Any]:
     for key, text in parse_qsl(query, keep_blank_values=True):
         found[key] = option_from_text(key, text)
     return found
+
+
+def split_password(url: str) -> tuple[str, str | None]:
+    """Return a URL without its password, and the password. Raises InterfaceError if the URL is not valid."""
+    password = _from_url(url).get("password")
+    if password is None:
+        return url, None
+    scheme, _, rest = url.partition("://")
+    credentials, _, place = rest.rpartition("@")
+    return f"{scheme}://{credentials.partition(':')[0]}@{place}", password
 
 
 def check_names(names: Iterable[str]) -> None:
@@ -510,6 +535,7 @@ def takes_options(
     """Give a function that takes Options the signature of Options itself, and their table as documentation."""
 
     def decorate(function: Callable[[Options[R]], C]) -> Callable[P, C]:
+        @hides_locals
         @functools.wraps(function)
         def connect(*args: P.args, **kwargs: P.kwargs) -> C:
             return function(make_options(*args, **kwargs))

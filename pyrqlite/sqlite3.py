@@ -16,6 +16,7 @@ from sqlite3 import register_converter as register_converter
 from typing import Any
 
 import pyrqlite
+from pyrqlite import errors as _errors
 from pyrqlite import options as _options
 from pyrqlite._compat import facade as _facade
 from pyrqlite._compat.connection import Connection as Connection
@@ -39,6 +40,7 @@ def __getattr__(name: str) -> Any:
     return getattr(pyrqlite if name in pyrqlite.__all__ else sqlite3, name)
 
 
+@_errors.hides_locals
 def connect(
     database: DatabaseName,
     timeout: float = 5.0,
@@ -71,7 +73,10 @@ def connect(
     return connection
 
 
-def redirect(path: DatabaseName, url: str, *, password: str | None = None) -> Redirection:
+@_errors.hides_locals
+def redirect(
+    path: DatabaseName, url: str, *, password: str | Callable[[], str] | None = None
+) -> Redirection:
     """Let the standard `sqlite3` open the cluster at `url` in place of a file, also in child processes.
 
     All other paths stay files. Call it before you import the libraries that open the file. It prints what it has

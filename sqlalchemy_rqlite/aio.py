@@ -26,6 +26,7 @@ from sqlalchemy.util.concurrency import in_greenlet  # SQLAlchemy 2.0 exports it
 import pyrqlite
 from pyrqlite import aio
 from pyrqlite.aio.connection import call_with_retry
+from pyrqlite.errors import hides_locals
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
 from sqlalchemy_rqlite.pool import AnyLoopPool
 from sqlalchemy_rqlite.retry import conflict_policy, new_attempts, noting_commit
@@ -172,6 +173,7 @@ class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
 
     supports_statement_cache = True
 
+    @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
         """Open a connection with the defaults of `pyrqlite.sqlite3.connect`, and with its `timeout`."""
         for without_effect in ("check_same_thread", "cached_statements"):

@@ -18,6 +18,7 @@ from sqlalchemy.dialects.sqlite.base import (
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import pyrqlite
+from pyrqlite.errors import hides_locals
 from sqlalchemy_rqlite.batch_mode import is_step, note_migration, step
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
@@ -214,6 +215,7 @@ class RqliteDialect(Reflection):
         """Return QueuePool. Connections are cheap, since they share their sockets."""
         return pool.QueuePool
 
+    @hides_locals
     def create_connect_args(self, url: URL) -> ConnectArgsType:
         """Return the arguments of the driver's `connect`."""
         target, options = connect_arguments(url)
@@ -221,6 +223,7 @@ class RqliteDialect(Reflection):
             self.native_datetime = True
         return ([target] if target else [], options)
 
+    @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
         """Open a connection. A database in memory is kept until the engine is disposed of."""
         if self._in_memory is None and arguments and str(arguments[0]).startswith(MEMORY):
@@ -338,13 +341,15 @@ class RqliteDialect(Reflection):
         connection: PoolProxiedConnection | DBAPIConnection | None,
         cursor: DBAPICursor | None,
     ) -> bool:
-        """Return whether the connection has to be replaced: no node answers, or it is closed.
+        """Return whether the connection has to be replaced: no node answers, or it is closed, or refused.
 
-        If only a socket is broken, the driver opens another one by itself.
+        If only a socket is broken, the driver opens another one by itself. A 401 does not tell a missing
+        permission from an old password, which `do_connect` or `creator` may replace.
         """
         if isinstance(e, pyrqlite.ProgrammingError):
             return "Cannot operate on a closed database." in str(e)
-        return isinstance(e, (pyrqlite.OutcomeUnknownError, pyrqlite.UnreachableError))
+        lost = (pyrqlite.OutcomeUnknownError, pyrqlite.UnreachableError, pyrqlite.AccessDeniedError)
+        return isinstance(e, lost)
 
     def get_temp_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
         """Return an empty list: the driver refuses temporary tables, which only one node would have."""

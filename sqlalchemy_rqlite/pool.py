@@ -63,7 +63,7 @@ class _AnyLoopQueue(Queue[T]):
 class AnyLoopPool(AsyncAdaptedQueuePool):
     """An `AsyncAdaptedQueuePool` for several event loops, one after another or in several threads."""
 
-    _queue_class = _AnyLoopQueue
+    _queue_class = _AnyLoopQueue[ConnectionPoolEntry]
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)

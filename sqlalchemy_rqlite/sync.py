@@ -6,6 +6,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 import pyrqlite
+from pyrqlite.errors import hides_locals
 from pyrqlite.options import TLS_OPTIONS, Options, resolve
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
 from sqlalchemy_rqlite.older_dialect import refuse_older_dialect
@@ -56,6 +57,7 @@ class RqliteDialect_sqlite3(Sqlite3Levels, RqliteDialect_pyrqlite):
 
         return sqlite3
 
+    @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
         """Open a connection. `pyrqlite.sqlite3.connect` takes the nodes as a URL."""
         if not arguments:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import exc
 
 from pyrqlite import InterfaceError
-from pyrqlite.options import is_database_name, option_from_text
+from pyrqlite.options import Secret, is_database_name, option_from_text
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
@@ -42,7 +42,7 @@ def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
     if url.username:
         options["user"] = url.username
     if url.password is not None:
-        options["password"] = str(url.password)
+        options["password"] = Secret(url.password)
     return None, options
 
 

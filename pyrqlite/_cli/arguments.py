@@ -38,7 +38,7 @@ def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:
     return contextlib.closing(pyrqlite.connect(url, password=password_of(url), autocommit=True))
 
 
-def password_of(url: str) -> str | None:
+def password_of(url: str) -> str | Callable[[], str] | None:
     """Return the password of the URL's user: from the URL, the environment or the terminal."""
     given = resolve(Options(url))
     if given.user is None or given.password is not None:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 import time
 from collections import defaultdict
 from typing import TYPE_CHECKING, Any
 
+from pyrqlite._cluster.credentials import Credentials
 from pyrqlite._cluster.discovery import Probe, SingleFlight
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
@@ -14,7 +14,6 @@ from pyrqlite._cluster.watchdog import AddressHealth
 from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.io import RequestKind
-from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.options import UNLIMITED_REDIRECTS, Options
 from pyrqlite.selectors import Nearest, make_selector
@@ -57,6 +56,8 @@ class Cluster:
         # When an attempt to send a request has last failed, by perf_counter(). Redirects do not count.
         self.failed_at = float("-inf")
         self.log_values = options.log_values
+        self.transport_options = _transport_options(options)
+        self.credentials = Credentials(options, self.transport_options)
         self._options = options
         with_lock(self)
 
@@ -105,7 +106,7 @@ class Cluster:
         """Return `transport`, which the first call opens."""
         with self._lock:
             if not hasattr(self, "transport"):
-                self.transport = _transport(self._options)
+                self.transport = _transport(self._options, self.transport_options)
             return self.transport
 
     def close(self) -> None:
@@ -114,10 +115,9 @@ class Cluster:
             self.transport.close()
 
 
-def transport_options(options: Options) -> TransportOptions:
-    """Return the options that transports use."""
+def _transport_options(options: Options) -> TransportOptions:
     return TransportOptions(
-        headers=_headers(options),
+        headers={"User-Agent": USER_AGENT, "Content-Type": "application/json"},
         connect_timeout=options.connect_timeout,
         ca_cert=options.ca_cert,
         client_cert=options.client_cert,
@@ -127,28 +127,16 @@ def transport_options(options: Options) -> TransportOptions:
     )
 
 
-def _transport(options: Options) -> Transport:
+def _transport(options: Options, shared: TransportOptions) -> Transport:
     if options.is_embedded:
         from pyrqlite._transport.embedded import EmbeddedTransport
 
         path, settings = options.embedded_path, options.embedded or {}
-        return EmbeddedTransport(transport_options(options), path, settings)
+        return EmbeddedTransport(shared, path, settings)
     if options.session is not None:
         from pyrqlite._transport.requests_session import RequestsTransport
 
-        return RequestsTransport(transport_options(options), options.session)
+        return RequestsTransport(shared, options.session)
     from pyrqlite._transport.threads import Urllib3Transport
 
-    return Urllib3Transport(transport_options(options))
-
-
-def _headers(options: Options) -> dict[str, str]:
-    headers = {"User-Agent": USER_AGENT, "Content-Type": "application/json"}
-    if options.user is not None:
-        if ":" in options.user:
-            raise InterfaceError(
-                "a user name with a colon cannot be sent by HTTP basic authentication: choose another name"
-            )
-        pair = f"{options.user}:{options.password or ''}".encode(errors="surrogateescape")
-        headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
-    return headers
+    return Urllib3Transport(shared)

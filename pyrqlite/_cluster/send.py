@@ -78,6 +78,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         sent = _forwarded(request) if is_forwarded else request
         is_retry = failover is not None and failover.stalled_at is not None
         watchdog = Watchdog(cluster, node, kind, is_forwarded, is_retry)
+        password_version = cluster.credentials.version
         try:
             response = _with_body((yield Send(node, sent, watchdog.is_worth_waiting)), request)
         except TransportError as error:
@@ -101,9 +102,10 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
                 return response
             failed = found
         failover = failover or _Failover(cluster, request)
+        if failover.has_new_password(failed, password_version):
+            continue
         failover.note_duration(watchdog.sent_at, failed)
-        if isinstance(failed.origin, NodeUnresponsive):
-            failover.note_stall(node, watchdog)
+        failover.note_stall(node, failed, watchdog)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
 
 
@@ -147,6 +149,7 @@ class _Failover:
         self._stalls = 0
         self._cuts = 0
         self._redirects = 0
+        self._refusals = 0
         self._response: Response | None = None  # the last one that did not end the call
         self._probe: Probe | None = None  # the last search for the leader
         # This round: who was asked, and whether it ended early because the leader was lost.
@@ -172,14 +175,23 @@ class _Failover:
             return proxy.node
         return (yield from self.next_round())
 
+    def has_new_password(self, failed: FailedAttempt, version: int) -> bool:
+        """Return whether this was the first 401 of the request, and the password has changed since it was sent."""
+        if isinstance(failed.origin, TransportError) or failed.origin.status != 401:
+            return False
+        self._refusals += 1
+        return self._refusals == 1 and self._cluster.credentials.renew(version)
+
     def note_duration(self, sent_at: float, failed: FailedAttempt) -> None:
         """Count the time that a failed attempt has lost, but not the time in which a node may have worked on it."""
         is_lost = isinstance(failed.origin, NodeUnresponsive) or failed.failure is Failure.NOT_SENT
         worked = time.monotonic() - sent_at - (_NOTICE_SECONDS if is_lost else 0.0)
         self._began = min(self._began, sent_at) + max(0.0, worked)
 
-    def note_stall(self, node: Node, watchdog: Watchdog) -> None:
-        """Note that the watchdog has given up an attempt."""
+    def note_stall(self, node: Node, failed: FailedAttempt, watchdog: Watchdog) -> None:
+        """Take note if the watchdog has given up this attempt."""
+        if not isinstance(failed.origin, NodeUnresponsive):
+            return
         self._stalls += 1
         if self.stalled_at is None:
             self.stalled_at = watchdog.sent_at

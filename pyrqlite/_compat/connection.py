@@ -28,6 +28,7 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import parse
+from pyrqlite.errors import hides_locals
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     row_factory: Any = None
     text_factory: Callable[[bytes], Any] = str
 
+    @hides_locals
     def __init__(
         self,
         database: DatabaseName,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import parse_qs, unquote
@@ -10,13 +11,14 @@ from urllib.parse import parse_qs, unquote
 from pyrqlite.errors import OperationalError
 
 DatabaseName = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+Password = str | Callable[[], str] | None
 
 
 class Route(NamedTuple):
     """Where a redirected file is."""
 
-    url: str
-    password: str | None
+    url: str  # without a password
+    password: Password
     marker: str  # a file that the first process to open it deletes
 
 
@@ -31,7 +33,7 @@ class Target(NamedTuple):
     is_read_only: bool = False
     # If a file is redirected:
     path: str | None = None
-    password: str | None = None
+    password: Password = None
 
 
 def redirected_path(database: DatabaseName) -> str | None:

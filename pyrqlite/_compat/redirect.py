@@ -1,7 +1,7 @@
 """Let the standard `sqlite3` open a cluster in place of chosen files, in this process and in its children.
 
 Children get the routes in an environment variable. `startup/sitecustomize.py`, which Python finds on PYTHONPATH,
-reads it.
+reads it. The passwords are in another one: tools that print the environment hide it because of its name.
 """
 
 from __future__ import annotations
@@ -20,11 +20,20 @@ from typing import Any, Self
 
 import pyrqlite
 from pyrqlite._compat import facade
-from pyrqlite._compat.paths import DatabaseName, Route, make_placeholder, redirected_path, routes
+from pyrqlite._compat.paths import (
+    DatabaseName,
+    Password,
+    Route,
+    make_placeholder,
+    redirected_path,
+    routes,
+)
 from pyrqlite._compat.standard import StandardConnection, StandardCursor, standard_connect
-from pyrqlite.errors import InterfaceError, OperationalError
+from pyrqlite.errors import InterfaceError, OperationalError, hides_locals
+from pyrqlite.options import split_password
 
 _VARIABLE = "PYRQLITE_REDIRECTS"
+_PASSWORDS = "PYRQLITE_REDIRECT_PASSWORDS"
 _STARTUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "startup")
 _PLACE_OF_FACTORY = 4  # among the arguments after the database
 
@@ -32,27 +41,30 @@ _PLACE_OF_FACTORY = 4  # among the arguments after the database
 class Redirection:
     """A file that is redirected. It ends with its `with` block, by `close`, or with the process."""
 
-    def __init__(self, path: DatabaseName, url: str, password: str | None = None) -> None:
+    @hides_locals
+    def __init__(self, path: DatabaseName, url: str, password: Password = None) -> None:
         self._path = os.path.realpath(os.fsdecode(path))
         self._owner: int | None = None  # the process that ends it and warns
         if not url.lower().startswith(("http://", "https://")):
             raise InterfaceError(
                 "a file is redirected to a cluster: begin its URL with http:// or https://"
             )
+        given = url
+        url, password_in_url = split_password(given)
         if self._path in routes and routes[self._path].url == url:
             return  # a child may run the same code as its parent
         if self._path in routes or any(route.url == url for route in routes.values()):
             raise InterfaceError(
                 f"{self._path} or its cluster is redirected already: a cluster holds one database"
             )
-        with closing(pyrqlite.connect(url, password=password, autocommit=True)) as connection:
+        with closing(pyrqlite.connect(given, password=password, autocommit=True)) as connection:
             scheme = connection.options.scheme
             cluster = f"{scheme}://{','.join(node.netloc for node in connection.options.nodes())}"
             _check_data(self._path, connection, cluster)
         self._version = _version_of(self._path)
         descriptor, self._marker = tempfile.mkstemp(prefix="pyrqlite-")
         os.close(descriptor)
-        routes[self._path] = Route(url, password, self._marker)
+        routes[self._path] = Route(url, password_in_url or password, self._marker)
         _publish()
         self._owner = os.getpid()
         # It must not end there: other exit handlers may run later, and would write to the file.
@@ -131,8 +143,15 @@ def _publish() -> None:
         each for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each != _STARTUP
     ]
     folders = ([_STARTUP] if routes else []) + ([] if others == [""] else others)
+    places = {path: (route.url, route.marker) for path, route in routes.items()}
+    passwords = {
+        path: password() if callable(password) else password
+        for path, (_, password, _) in routes.items()
+        if password is not None
+    }
     for name, value in (
-        (_VARIABLE, routes and json.dumps(routes)),
+        (_VARIABLE, places and json.dumps(places)),
+        (_PASSWORDS, passwords and json.dumps(passwords)),
         ("PYTHONPATH", os.pathsep.join(folders)),
     ):
         if value:
@@ -141,9 +160,12 @@ def _publish() -> None:
             os.environ.pop(name, None)
 
 
+@hides_locals
 def inherit() -> None:
     """Take the routes of the parent process."""
-    routes.update({path: Route(*each) for path, each in json.loads(os.environ[_VARIABLE]).items()})
+    passwords = json.loads(os.environ.get(_PASSWORDS, "{}"))
+    for path, (url, marker) in json.loads(os.environ[_VARIABLE]).items():
+        routes[path] = Route(url, passwords.get(path), marker)
     _patch()
 
 

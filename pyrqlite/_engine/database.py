@@ -74,6 +74,11 @@ class SchemaCache:
         """Load the schema again before its next use."""
         self.expires_at = self.doubted_until = self.at_node_until = 0.0
 
+    def forget_refusal(self) -> None:
+        """After another 401, stop believing that the user may not read the schema: the password may be wrong."""
+        if self.schema is None:
+            self.expire()
+
     def doubt(self) -> None:
         """Compare the schema with that of the leader before its next use."""
         if self.schema is not None and self.expires_at:
@@ -88,6 +93,7 @@ class Database:
         # By the hash of the text, which may be long. A wrong width only costs a request.
         self.width: Callable[[int], Width] = lru_cache(2048)(lambda _: Width())
         self.schema_cache = SchemaCache()
+        self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
         self.clock = Clock()
         self.local = None if options.local is None else FileFreshness(options.local)
         self.own_writes = None if options.is_embedded else OwnWrites()
@@ -140,6 +146,7 @@ def acquire(options: Options, *, for_loop: bool = False) -> Database:
     """
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
+        database.cluster.credentials.load()
         if not for_loop or options.is_embedded:
             check_same_server(options, database, database.cluster.open_transport())
     except BaseException:

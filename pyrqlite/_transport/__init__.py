@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Protocol
 
-from pyrqlite._forks import cached_property
 from pyrqlite._transport.io import HandshakeCut, NotSent, Request, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
@@ -63,21 +62,26 @@ class TransportOptions:
     client_key: str | None = None
     insecure: bool = False
     ssl_context: ssl.SSLContext | None = None
+    _lines: tuple[bytes, ...] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
         for name, value in self.headers.items():
             if "\r" in value or "\n" in value:
                 raise InterfaceError(f"the header {name} has a line break in its value: remove it")
+        vars(self).update(_lines=_header_lines(self.headers))
 
-    def header_lines(self, request: Request) -> str:
-        """Return the headers for this request as HTTP writes them."""
-        return self._lines[request.is_anonymous]
+    def set_authorization(self, value: str) -> None:
+        """Have all further requests carry this header, those of other threads too."""
+        headers = {**self.headers, "Authorization": value}
+        vars(self).update(headers=headers, _lines=_header_lines(headers))
 
-    @cached_property
-    def _lines(self) -> tuple[str, str]:
-        """The headers with the credentials, and without them."""
-        lines = {name: f"{name}: {value}\r\n" for name, value in self.headers.items()}
-        return "".join(lines.values()), "".join({**lines, "Authorization": ""}.values())
+    def message(self, head: str, request: Request) -> memoryview:
+        """Return the bytes of a request: `head`, the shared headers, and the body.
+
+        It is a view because the repr of that does not show the credentials, as in a report of an error.
+        """
+        start, body = head.encode("latin-1"), request.body or b""
+        return memoryview(b"".join((start, self._lines[request.is_anonymous], body)))
 
     def connect_seconds(self, request: Request) -> float | None:
         """Return how long to wait for a connection for this request."""
@@ -106,6 +110,13 @@ class TransportOptions:
             raise InterfaceError(
                 f"the TLS certificates cannot be read ({error}): check ca_cert, client_cert and client_key"
             ) from error
+
+
+def _header_lines(headers: Mapping[str, str]) -> tuple[bytes, ...]:
+    """Return the headers as HTTP writes them: with the credentials, and without them."""
+    lines = {name: f"{name}: {value}\r\n" for name, value in headers.items()}
+    both = (lines, {**lines, "Authorization": ""})
+    return tuple(f"{''.join(each.values())}\r\n".encode("latin-1") for each in both)
 
 
 @lru_cache(16)  # to read the system's certificates takes as long as a hundred requests

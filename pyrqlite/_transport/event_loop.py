@@ -84,11 +84,11 @@ class AsyncioTransport:
         body = request.body or b""
         head = (
             f"{request.method} {request.target} HTTP/1.1\r\nHost: {node.netloc}\r\n"
-            f"Content-Length: {len(body)}\r\n{self._options.header_lines(request)}\r\n"
+            f"Content-Length: {len(body)}\r\n"
         )
         try:
             answer = await connection.send(
-                head.encode("latin-1") + body, request.timeout, request.watch
+                self._options.message(head, request), request.timeout, request.watch
             )
         except (OSError, InvalidResponse, NodeUnresponsive) as error:
             connection.reset()
@@ -319,7 +319,9 @@ class _LoopConnection(asyncio.Protocol):
         self._timer_at = 0.0
         self.gone: asyncio.Future[None] = loop.create_future()
 
-    async def send(self, data: bytes, timeout: float | None, watch: Watch | None) -> ParsedResponse:
+    async def send(
+        self, data: memoryview, timeout: float | None, watch: Watch | None
+    ) -> ParsedResponse:
         """Send a request and return the response; raises OSError, InvalidResponse or TimeoutError."""
         assert self._transport is not None
         if not self._is_open:

@@ -15,7 +15,7 @@ from urllib3.exceptions import (
 
 from pyrqlite._transport import TransportOptions, innermost, reason
 from pyrqlite._transport.io import PIECE, NotSent, Request, Response, Upload, sending_error
-from pyrqlite.errors import InterfaceError
+from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import Node
 
 
@@ -31,6 +31,7 @@ class RequestsTransport:
         self._options = options
         self._session = session
 
+    @hides_locals  # those of requests and urllib3 have the headers
     def send(self, node: Node, request: Request) -> Response:
         options = self._options
         connect_seconds = options.connect_seconds(request)

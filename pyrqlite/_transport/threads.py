@@ -68,7 +68,7 @@ class _Connection:
         # By `perf_counter`: when the wait began, and the earliest moment for the driver's own time-out.
         self._began = self._due = 0.0
         self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
-        self._header_lines = options.header_lines
+        self._message = options.message
         self._poll = select.poll() if hasattr(select, "poll") else None
         if self._poll is not None:
             self._poll.register(self.sock, select.POLLIN)
@@ -123,15 +123,15 @@ class _Connection:
 
     def _write(self, request: Request) -> None:
         body = request.body or b""
-        head = f"{request.method} {request.target}{self._host}{len(body)}\r\n{self._header_lines(request)}\r\n"
-        data = head.encode("latin-1") + body
+        head = f"{request.method} {request.target}{self._host}{len(body)}\r\n"
+        data = self._message(head, request)
         # If a node refuses a request, it answers before it has read all of it. Then the response counts.
         self._expect_timeout(self._timeout)
         with _refused_early:
             if len(data) < _SMALL:
                 self.sock.sendall(data)
                 return
-            unsent = memoryview(data)
+            unsent = data
             while unsent:
                 self._expect_timeout(self._timeout)
                 try:

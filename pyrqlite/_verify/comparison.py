@@ -26,7 +26,13 @@ from pyrqlite._verify.report import ComparedNode, ComparedRow, Report, TableRepo
 from pyrqlite._verify.tables import COPY, SCHEMA, ComparedTable, Key, Sql, end_of_piece, find_tables
 from pyrqlite._verify.untracked_writes import find_untracked
 from pyrqlite.connection import Connection
-from pyrqlite.errors import DatabaseError, OperationalError, ProgrammingError, UnreachableError
+from pyrqlite.errors import (
+    DatabaseError,
+    OperationalError,
+    ProgrammingError,
+    UnreachableError,
+    hides_locals,
+)
 from pyrqlite.options import Options, resolve
 
 ComparedRows = list[tuple[Any, ...]]
@@ -38,6 +44,7 @@ _NEEDS_ADDRESSES = (
 )
 
 
+@hides_locals
 def verify(
     target: str | None = None,
     *,

@@ -251,7 +251,7 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
     request = Request("POST", "/boot", None, RequestKind.WRITE, timeout, upload=upload)
     try:
         if at is None:
-            yield from send_to_node(session.options.nodes()[0], request)
+            yield from send_to_node(session, session.options.nodes()[0], request)
         else:
             yield from send_to(session, at, request)
     except OperationalError as error:

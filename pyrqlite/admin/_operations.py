@@ -191,13 +191,17 @@ def send_to(session: Session, at: NodeChoice, request: Request) -> Flow[Response
     """Send a request to this node, or to any if `at` is None."""
     if at is None:
         return (yield from send_request(session.cluster, request))
-    return (yield from send_to_node(_node(session, at), request))
+    return (yield from send_to_node(session, _node(session, at), request))
 
 
-def send_to_node(node: Node, request: Request) -> Flow[Response]:
+def send_to_node(session: Session, node: Node, request: Request) -> Flow[Response]:
     """Send a request to this node, and to no other."""
+    credentials = session.cluster.credentials
+    version = credentials.version
     try:
         response: Response = yield Send(node, request)
+        if response.status == 401 and credentials.renew(version):
+            response = yield Send(node, request)
     except TransportError as failure:
         if failure.sent and not request.kind.repeatable:
             raise unknown_outcome(node, str(failure)) from failure

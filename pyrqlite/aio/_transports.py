@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Protocol
 
-from pyrqlite._cluster.cluster import Cluster, transport_options
+from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
 from pyrqlite._transport import Transport
 from pyrqlite._transport.event_loop import AsyncioTransport
@@ -65,14 +65,14 @@ def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
         raise InterfaceError(
             "a requests.Session would stop the event loop: leave the option session out"
         )
-    return _of_running_loop().acquire(cluster, lambda: AsyncioTransport(transport_options(options)))
+    return _of_running_loop().acquire(cluster, lambda: AsyncioTransport(cluster.transport_options))
 
 
 @contextmanager
-def borrowed(options: Options, cluster: Cluster) -> Iterator[AsyncTransport]:
+def borrowed(cluster: Cluster) -> Iterator[AsyncTransport]:
     """Return a context with the running loop's transport, for a connection that another loop has opened."""
     transports = _of_running_loop()
-    transport = transports.acquire(cluster, lambda: AsyncioTransport(transport_options(options)))
+    transport = transports.acquire(cluster, lambda: AsyncioTransport(cluster.transport_options))
     try:
         yield transport
     finally:

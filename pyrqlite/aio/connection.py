@@ -132,7 +132,7 @@ class AsyncConnection(BaseConnection[R]):
         self.loop = loop = asyncio.get_running_loop()
         if loop is self._first_loop or self.options.is_embedded:
             return await run(flow, self._transport.send)
-        with _transports.borrowed(self.options, session.cluster) as transport:
+        with _transports.borrowed(session.cluster) as transport:
             return await run(flow, transport.send)
 
     async def execute(

@@ -135,20 +135,24 @@ def test_reads_after_a_conflict(
     url: str, other: pyrqlite.Connection, query: str, entries: int
 ) -> None:
     engine: Engine = create_engine(url + query)
-    with engine.begin() as connection:  # the driver makes its tables
-        connection.execute(text("UPDATE t SET n = 1"))
-    with engine.connect() as connection:
-        connection.execute(text(f"UPDATE t SET n = {connection.scalar(READ) + 1}"))
-        other.execute("UPDATE t SET n = 7")
-        with pytest.raises(exc.OperationalError):
-            connection.commit()
+
+    def conflict() -> None:
+        with engine.connect() as connection:
+            connection.execute(text(f"UPDATE t SET n = {connection.scalar(READ) + 1}"))
+            other.execute("UPDATE t SET n = n + 7")
+            with pytest.raises(exc.OperationalError):
+                connection.commit()
 
     def page() -> None:
         with engine.connect() as connection:
             for number in range(3):
                 connection.execute(text(f"SELECT n + {number} FROM t"))
 
-    first, second = measure(page), measure(page)
+    for _ in range(2):  # the first time, the driver makes its tables
+        conflict()
+        first, second = measure(page), measure(page)
     engine.dispose()
-    assert (first.entries, second.entries) == (entries, 0), first.requests
+    # The first page cannot be told from another attempt of the transaction.
+    assert sum("level=strong" in each.target for each in first.requests) == entries
+    assert second.entries == 0
     assert all(query[1:] in each.target for each in second.requests)

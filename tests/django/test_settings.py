@@ -111,16 +111,22 @@ class TestShell:
         assert environment is not None
         options = resolve(Options(environment["RQLITE_URL"]))
         assert [str(node) for node in options.nodes()] == ["https://h1:5", "https://h2:7"]
-        assert (options.user, options.password) == ("u", "p@:/?")
+        assert (options.user, options.password) == ("u", None)
+        assert environment["RQLITE_PASSWORD"] == "p@:/?"
         assert (options.ca_cert, options.insecure) == ("/a b.pem", True)
         for name in ("http://h:1", "file:app.db"):
             _, environment = DatabaseClient.settings_to_cmd_args_env({**DEFAULTS, "NAME": name}, [])
             assert environment == {"RQLITE_URL": name}
+        given = {**DEFAULTS, "NAME": "http://u:p%40@h:1/?level=none"}
+        _, environment = DatabaseClient.settings_to_cmd_args_env(given, [])
+        assert environment == {"RQLITE_URL": "http://u@h:1/?level=none", "RQLITE_PASSWORD": "p@"}
 
     def test_cluster(self) -> None:
-        given = {**DEFAULTS, "HOST": "h1:5,h2", "USER": "u", "PASSWORD": "p"}
+        given = {**DEFAULTS, "HOST": "h1:5,h2", "USER": "u"}
         arguments, _ = DatabaseClient.settings_to_cmd_args_env(given, ["-v"])
-        assert arguments == ["rqlite", "-H", "h1", "-p", "5", "-s", "http", "-u", "u:p", "-v"]
+        assert arguments == ["rqlite", "-H", "h1", "-p", "5", "-s", "http", "-u", "u:", "-v"]
+        with pytest.raises(NotSupportedError, match="would show the password"):
+            DatabaseClient.settings_to_cmd_args_env({**given, "PASSWORD": "p"}, [])
 
     def test_there_is_none_in_the_process(self) -> None:
         with pytest.raises(NotSupportedError, match="python -m rqlite_embedded"):

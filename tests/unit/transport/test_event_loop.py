@@ -127,7 +127,7 @@ def test_connection_that_ends_before_it_is_used() -> None:
         listener.accept()[0].close()
         await connection.gone
         with pytest.raises(NotSent):
-            await connection.send(b"POST / HTTP/1.1\r\n\r\n", None, None)
+            await connection.send(memoryview(b"POST / HTTP/1.1\r\n\r\n"), None, None)
         await transport.close()
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -285,7 +285,9 @@ def test_a_database_is_let_go_behind_its_last_call() -> None:
         await turns()
         sending.cancel()
         releasing = asyncio.ensure_future(
-            _transports.release(Cluster(Options()), transport, let_go.set)
+            _transports.release(
+                asyncio.get_running_loop(), Cluster(Options()), transport, let_go.set
+            )
         )
         await turns()
         releasing.cancel()

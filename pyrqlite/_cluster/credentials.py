@@ -1,0 +1,83 @@
+"""The user and the password of a cluster. A password that is a function is asked again after a 401."""
+
+from __future__ import annotations
+
+import base64
+import inspect
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from pyrqlite._forks import with_lock
+from pyrqlite._transport import TransportOptions
+from pyrqlite.errors import AccessDeniedError, InterfaceError, hides_locals
+from pyrqlite.options import Options
+
+
+class Credentials:
+    """Keeps the header Authorization in the options that all transports of a cluster share."""
+
+    _lock: Any
+
+    def __init__(self, options: Options, transport_options: TransportOptions) -> None:
+        if ":" in (options.user or ""):
+            raise InterfaceError(
+                "a user name with a colon cannot be sent by HTTP basic authentication: choose another name"
+            )
+        self._user, self._password = options.user, options.password
+        self._transport_options = transport_options
+        # How often the header has been set.
+        self.version = 0
+        # Called after each 401.
+        self.on_refusal: Callable[[], object] = lambda: None
+        with_lock(self)
+        if not callable(
+            self._password
+        ):  # a function is not called while others wait for the cluster
+            self.load()
+
+    def load(self) -> None:
+        """Set the header, unless that was done. Raises the error of the password's function."""
+        if not self.version and self._user is not None:
+            with self._lock:
+                if not self.version:
+                    self._set_header()
+
+    def renew(self, refused: int) -> bool:
+        """Take note of a 401 for this `version`, and return whether there is another password now.
+
+        Raises AccessDeniedError if the password's function fails.
+        """
+        self.on_refusal()
+        if self._user is None or not callable(self._password):
+            return False
+        with self._lock:
+            if self.version == refused:  # else another thread has asked meanwhile
+                try:
+                    self._set_header()
+                except Exception as error:  # any other class would count as an interrupted write
+                    raise AccessDeniedError(
+                        "the node answered 401, and the function of the option password raised "
+                        f"{type(error).__name__}. Nothing was applied"
+                    ) from error
+            return self.version != refused
+
+    @hides_locals
+    def _set_header(self) -> None:
+        password: object = self._password() if callable(self._password) else self._password
+        if inspect.iscoroutine(password):
+            password.close()
+        if callable(self._password) and not isinstance(password, str):
+            raise InterfaceError(
+                "the function of the option password has to return a str, and must not be async"
+            )
+        header = _basic(f"{self._user}:{password or ''}")
+        if header != self._transport_options.headers.get("Authorization"):
+            self._transport_options.set_authorization(header)
+            self.version += 1
+
+
+def _basic(pair: str) -> str:
+    with suppress(UnicodeEncodeError):  # it holds the text
+        return f"Basic {base64.b64encode(pair.encode(errors='surrogateescape')).decode()}"
+    raise InterfaceError("the user or the password is not valid Unicode")
