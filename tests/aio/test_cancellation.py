@@ -243,9 +243,7 @@ def test_unknown_outcome_is_told_by_a_commit_too(url: str) -> None:
         await connection.execute(COUNT)
         with Cancelling(connection, 0, True), pytest.raises(asyncio.CancelledError):
             await connection.commit()
-        await (
-            connection.rollback()
-        )  # which says nothing: it may be the end of a block that was cancelled
+        connection.forget_transaction()  # as the end of a block does; rollback() would forget the write
         with pytest.raises(OutcomeUnknownError, match="was interrupted"):
             await connection.commit()
         await connection.commit()
