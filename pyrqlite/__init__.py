@@ -4,6 +4,8 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
+from pyrqlite._forks import fork_barrier as _fork_barrier
+
 # Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
@@ -141,11 +143,13 @@ if not TYPE_CHECKING:  # else type checkers would accept every name
     def __getattr__(name: str) -> object:
         if name in __all__:
             for module in _MODULES:
-                names = vars(import_module(f"{__name__}.{module}"))
+                with _fork_barrier():
+                    names = vars(import_module(f"{__name__}.{module}"))
                 if name in names:
                     return globals().setdefault(name, names[name])
         elif name.isidentifier() and find_spec(f"{__name__}.{name}"):
-            return import_module(f"{__name__}.{name}")
+            with _fork_barrier():
+                return import_module(f"{__name__}.{name}")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:

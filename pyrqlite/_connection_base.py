@@ -6,8 +6,10 @@ The methods that talk to the server are generators. `Connection` and `AsyncConne
 from __future__ import annotations
 
 import weakref
+from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from logging import LogRecord
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from pyrqlite import errors
@@ -15,6 +17,7 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
+from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import (
     ConnectionState,
     Outcome,
@@ -25,8 +28,9 @@ from pyrqlite._engine.session import (
 from pyrqlite._engine.transaction.control import migrating
 from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._forks import with_lock
+from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._lock_keeper import start_keeper
+from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
 from pyrqlite._observer import observed
 from pyrqlite._transport.io import Flow
 from pyrqlite._watch import end_watches
@@ -45,6 +49,7 @@ if TYPE_CHECKING:
     from typing import Self, Unpack
 
 T = TypeVar("T")
+_MOST_HELD_RECORDS = 1000
 
 
 class BaseConnection(Generic[R]):
@@ -81,12 +86,14 @@ class BaseConnection(Generic[R]):
         self.defaults = call_options(self.options)
         # The mode while there is no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
+        self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
         self._session: Session | None = None  # for the repr in a report, if the next line fails
         self._session = self._new_session()
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> Session:
-        database = self._acquire()
+        with fork_barrier():  # it may import a transport
+            database = self._acquire()
         reference = weakref.ref(self)
         return Session(
             database,
@@ -208,10 +215,21 @@ class BaseConnection(Generic[R]):
         pending_writes.set(())
         if session.interrupted_writes:
             flow = resolve_interrupted_writes(session, flow)
+        flow = on_one_cluster(session, flow)
         deadline = session.options.deadline
         if deadline is not None:
             flow = with_deadline(flow, deadline)
-        return observed(flow) if listeners else flow
+        is_observed = listeners and not (in_listener.get() or is_in_handler())
+        return observed(flow) if is_observed else flow
+
+    def _logged(self) -> LoggedCall:
+        """Return the block around a call that holds back the driver's log records."""
+        return LoggedCall(self._held_records, self._may_report)
+
+    def _may_report(self) -> bool:
+        """Return whether a log handler could write now, without joining a transaction or waiting for it."""
+        transaction = self._transaction
+        return transaction is None or (transaction.has_only_read and not transaction.lock.holder)
 
     def _note_interruption(self) -> None:
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""

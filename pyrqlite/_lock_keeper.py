@@ -13,13 +13,14 @@ from dataclasses import replace
 
 from pyrqlite import _clock
 from pyrqlite._cluster.retry_policies import with_deadline
-from pyrqlite._cluster.send import logger
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.holds import RENEWAL_SECONDS, renew_lease
+from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import ConnectionState, Session
 from pyrqlite._engine.transaction.lock_queue import LEASE
 from pyrqlite._engine.transaction.locks import answer_challenges, release_locks
 from pyrqlite._engine.transaction.mode import Mode
+from pyrqlite._logs import logger
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Flow
 from pyrqlite.options import Options
@@ -59,7 +60,8 @@ def _keep(database: Database, options: Options) -> None:
         if not (old := before & known):
             continue
         try:
-            is_challenged = run(keep_locks(session, old), database.cluster.open_transport().send)
+            flow = on_one_cluster(session, keep_locks(session, old))
+            is_challenged = run(flow, database.cluster.open_transport().send)
         except Exception as error:  # nobody would start another thread
             logger.debug("the locks were not kept in this round: %s", error)
             continue

@@ -6,11 +6,12 @@ import time
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
+from pyrqlite._logs import in_listener, logger
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.io import Flow, Response, Send, SendAll, SendResult, Sleep
 from pyrqlite.errors import Error
-from pyrqlite.events import Call, SentRequest, listeners, logger, running_call
+from pyrqlite.events import Call, SentRequest, listeners, running_call
 
 T = TypeVar("T")
 
@@ -87,6 +88,10 @@ def _report(call: Call) -> None:
     """Call the listeners. An error of theirs must not look as if the statement had failed."""
     for listener in tuple(listeners):
         try:
-            listener(call)
+            token = in_listener.set(True)
+            try:
+                listener(call)
+            finally:
+                in_listener.reset(token)
         except Exception:
             logger.exception("a listener of pyrqlite.events has failed")

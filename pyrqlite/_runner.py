@@ -10,6 +10,7 @@ from collections.abc import Callable
 from concurrent import futures
 from typing import TypeVar
 
+from pyrqlite._forks import fork_barrier
 from pyrqlite._transport.io import (
     Flow,
     NotSent,
@@ -36,8 +37,10 @@ def run(
     send_all: AllSender | None = None,
 ) -> T:
     """Run a flow to its end and return its result."""
+    barrier = fork_barrier()
     try:
-        step = next(flow)
+        with barrier:
+            step = next(flow)
         while True:
             answer: Response | list[SendResult] | None = None
             try:
@@ -50,12 +53,14 @@ def run(
                 else:
                     answer = (send_all or send_in_threads)(step, send)
             except TransportError as error:
-                step = flow.throw(error)
+                with barrier:
+                    step = flow.throw(error)
             except BaseException as cause:
                 interrupt(flow, step, cause)
                 raise
             else:
-                step = flow.send(answer)
+                with barrier:
+                    step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     finally:

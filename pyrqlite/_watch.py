@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 from pyrqlite._engine.database import Database
 from pyrqlite._engine.execute import execute
+from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_statements
 from pyrqlite._engine.transaction import versions
@@ -55,6 +56,9 @@ class WatchedQuery:
 
     def read(self, sql: str, parameters: Parameters | None) -> Flow[Outcome | None]:
         """Run the query; return None if its result is the same as before."""
+        return on_one_cluster(self.session, self._read(sql, parameters))
+
+    def _read(self, sql: str, parameters: Parameters | None) -> Flow[Outcome | None]:
         statement = parse(sql)
         if statement.kind is not StatementKind.READ:
             raise ProgrammingError("only a query can be watched: a SELECT or VALUES")
@@ -180,7 +184,7 @@ def _ask_node(session: Session, names: Iterable[str]) -> Mapping[str, int] | Non
         session, _OPTIONS.read_endpoint, items, _NODE_SECONDS, _OPTIONS.read_kind
     )
     try:
-        answer = run(flow, session.cluster.open_transport().send)
+        answer = run(on_one_cluster(session, flow), session.cluster.open_transport().send)
     except Error:
         return None
     [result] = answer.results

@@ -12,6 +12,7 @@ from pyrqlite._cluster.retry_policies import conflict_retry
 from pyrqlite._connection_base import BaseConnection
 from pyrqlite._engine.attempts import Attempts
 from pyrqlite._engine.database import Database, acquire, release
+from pyrqlite._engine.moves import release_own_locks
 from pyrqlite._engine.read import last_write
 from pyrqlite._engine.session import pending_writes
 from pyrqlite._engine.transaction.control import (
@@ -23,7 +24,7 @@ from pyrqlite._engine.transaction.control import (
     pipelining,
     rollback,
 )
-from pyrqlite._engine.transaction.locks import release_locks
+from pyrqlite._forks import fork_barrier
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
@@ -89,10 +90,11 @@ class Connection(BaseConnection[R]):
         session = self.session
         flow = self._with_recovery(session, flow)
         try:
-            if session.mode.autocommit and session.transaction is None:
-                return run(flow, session.cluster.transport.send)
-            with self._lock:
-                return run(flow, session.cluster.transport.send)
+            with self._logged():
+                if session.mode.autocommit and session.transaction is None:
+                    return run(flow, session.cluster.transport.send)
+                with self._lock:
+                    return run(flow, session.cluster.transport.send)
         except Error:
             raise
         except BaseException:
@@ -183,7 +185,8 @@ class Connection(BaseConnection[R]):
     @property
     def admin(self) -> Admin:
         """The administration of the cluster: nodes, backups, loading."""
-        from pyrqlite.admin import Admin
+        with fork_barrier():
+            from pyrqlite.admin import Admin
 
         return Admin(self)
 
@@ -217,14 +220,14 @@ class Connection(BaseConnection[R]):
 
         Raises ProgrammingError if the connection is closed.
         """
-        with self._lock:
+        with self._logged(), self._lock:
             self.session.interrupted_writes = []  # in a pool, the next statement is another user's
             rollback(self.session)
             self._release_locks()
 
     def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        run(release_locks(self.session), self.session.cluster.transport.send)
+        run(release_own_locks(self.session), self.session.cluster.transport.send)
 
     def transaction(self) -> AbstractContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
@@ -243,8 +246,9 @@ class Connection(BaseConnection[R]):
         """
         session = self._detach()
         if session is not None:
-            run(release_locks(session), session.cluster.transport.send)
-            release(self.options, session.database)
+            with self._logged():
+                run(release_own_locks(session), session.cluster.transport.send)
+                release(self.options, session.database)
 
     def __enter__(self) -> Self:
         self.session  # noqa: B018  (raises on a closed connection)
@@ -294,7 +298,7 @@ class _Transaction(AbstractContextManager[None]):
         if exc_type is None:
             self._connection.run(close_block(self._session, self._savepoint))
         else:
-            with self._connection._lock:
+            with self._connection._logged(), self._connection._lock:
                 abandon_block(self._session, self._savepoint)
                 self._connection._release_locks()
 

@@ -2,18 +2,18 @@
 
 Add a function to `listeners`. It is called at the end of each call that this process makes on a connection, with a
 `Call`. It runs in the thread or task of the call, so it should be fast, and must not use the connection.
+It may use another one: calls that a listener or a log handler makes are not reported.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
-__all__ = ["Call", "SentRequest", "listeners", "log_slow_calls"]
+from pyrqlite._logs import logger
 
-logger = logging.getLogger("pyrqlite")
+__all__ = ["Call", "SentRequest", "listeners", "log_slow_calls"]
 
 
 @dataclass

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 from urllib.parse import parse_qsl, unquote
 
-from pyrqlite._forks import cached_property
+from pyrqlite._forks import cached_property, fork_barrier
 from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import EMBEDDED, Node, split_address
 from pyrqlite.row import R, RowFactory
@@ -510,7 +510,8 @@ def check_policy(name: str, policy: object) -> None:
     """Raise InterfaceError if this is not a retry policy of tenacity."""
     if policy is None:
         return
-    import tenacity
+    with fork_barrier():
+        import tenacity
 
     if isinstance(policy, tenacity.Retrying):
         return

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.credentials import Credentials
 from pyrqlite._cluster.discovery import Probe, SingleFlight
+from pyrqlite._cluster.names import Names, Pins
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
 from pyrqlite._cluster.watchdog import AddressHealth
 from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.io import RequestKind
+from pyrqlite._transport.lookups import has_name
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.options import UNLIMITED_REDIRECTS, Options
 from pyrqlite.selectors import Nearest, make_selector
@@ -35,7 +38,7 @@ class Cluster:
     # The blocking transport, after `open_transport`. Event loops have their own.
     transport: Transport
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, on_move: Callable[[], None] = lambda: None) -> None:
         selector = make_selector(options.read_from)
         self.nodes = NodePool(options.nodes(), selector)
         self.discovery = options.discovery and not options.is_embedded
@@ -59,7 +62,30 @@ class Cluster:
         self.transport_options = _transport_options(options)
         self.credentials = Credentials(options, self.transport_options)
         self._options = options
+        self.connect_timeout = options.connect_timeout
+        # None if the user has named no host that can move. A session of the user opens its sockets itself.
+        is_followed = options.session is None and any(map(has_name, self.nodes.seeds))
+        self.names = Names(self) if is_followed else None
+        self._on_move = on_move
         with_lock(self)
+
+    def current_names(self) -> Names | None:
+        """Return `names`; during a move, after that."""
+        with self._lock:
+            return self.names
+
+    def move(self, old: Names, pins: Pins) -> None:
+        """Forget the cluster of `old`, and go on with the one at these addresses."""
+        with self._lock:
+            if old.has_moved:
+                return
+            old.has_moved = True
+            self.nodes = NodePool(self.nodes.seeds, make_selector(self._options.read_from))
+            self.search, self.watch = SingleFlight(_SEARCH_SECONDS), SingleFlight(_SEARCH_SECONDS)
+            self.health.clear()
+            self.update_soon()
+            self._on_move()
+            self.names = Names(self, pins)
 
     @cached_property
     def retry(self) -> tenacity.Retrying:

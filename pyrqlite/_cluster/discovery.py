@@ -40,7 +40,7 @@ MOST_KNOWN = 64
 _PAUSE = 0.01
 # How far a node's last write may be behind that of another node, and how long a node gets to catch up.
 _LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
-_STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
+STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
 _NODES = Request(
     "GET",
     "/nodes",
@@ -125,6 +125,7 @@ class NodeStatus(NamedTuple):
     members: Mapping[str, str | None]
     applied: int
     written_at: float | None
+    directory: str | None = None
 
     def is_same_cluster(self, other: NodeStatus) -> bool:
         """Return whether both nodes have the same members, term and last write.
@@ -263,6 +264,7 @@ def _status(node: Node, body: bytes, asked_at: float) -> NodeStatus:
         {str(each["id"]): each.get("addr") for each in store["nodes"]},
         applied,
         _timestamp(store.get("leader_appended_at_time")) if applied else 0.0,
+        store.get("dir"),
     )
 
 
@@ -297,12 +299,12 @@ def probe_leader(
     cluster: Cluster, asked: Sequence[Node], *, complete: bool = True, has_own_sockets: bool = False
 ) -> Flow[Probe]:
     """Ask these nodes who leads, and remember it."""
-    asked = asked[:MOST_ASKED]
+    nodes, asked = cluster.nodes, asked[:MOST_ASKED]  # the pool of now, even if the process moves
     probe = yield from _probe(cluster, asked, complete=complete, has_own_sockets=has_own_sockets)
     if probe.denied and not probe.statuses:
         probe = yield from _probe_by_read(cluster, asked, probe.denied)
     if probe.leader is not None:
-        cluster.nodes.set_leader(probe.leader)
+        nodes.set_leader(probe.leader)
     return probe
 
 
@@ -356,7 +358,7 @@ def _probe(
     ] or asked
     probe = Probe(asked, awaited, nodes.lost_at or 0.0)
     enough = probe.is_complete if complete else probe.has_leader
-    status = _STATUS._replace(has_own_socket=has_own_sockets)
+    status = STATUS._replace(has_own_socket=has_own_sockets)
     results: list[SendResult] = yield SendAll(
         [Send(node, status._replace(is_anonymous=node in anonymous)) for node in asked],
         SECONDS,

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from pyrqlite._forks import fork_barrier
 from pyrqlite._transport.io import DeadlineExceeded, Flow, Send, SendAll, Sleep
 from pyrqlite.errors import (
     NoLeaderError,
@@ -28,7 +29,8 @@ EXACTLY_ONCE_SECONDS = 10.0
 
 def leader_retry() -> tenacity.Retrying:
     """Return a policy that waits up to 10 seconds for a leader. An election seldom takes more than 3."""
-    import tenacity
+    with fork_barrier():
+        import tenacity
 
     last = 8.5  # when the last attempt begins; its search may take another second
     pause = tenacity.wait_random_exponential(multiplier=0.05, max=0.5)
@@ -42,7 +44,8 @@ def leader_retry() -> tenacity.Retrying:
 
 def exactly_once_retry() -> tenacity.Retrying:
     """Return a policy that sends a write again for 10 seconds."""
-    import tenacity
+    with fork_barrier():
+        import tenacity
 
     return tenacity.Retrying(
         stop=tenacity.stop_after_delay(EXACTLY_ONCE_SECONDS),
@@ -53,7 +56,8 @@ def exactly_once_retry() -> tenacity.Retrying:
 
 def conflict_retry() -> tenacity.Retrying:
     """Return a policy of up to 20 attempts, with random pauses that grow to a second."""
-    import tenacity
+    with fork_barrier():
+        import tenacity
 
     return tenacity.Retrying(
         stop=tenacity.stop_after_attempt(20),
@@ -75,7 +79,8 @@ class Retries:
     """
 
     def __init__(self, policy: tenacity.Retrying, began: float | None = None) -> None:
-        import tenacity
+        with fork_barrier():
+            import tenacity
 
         self._policy = policy.copy(reraise=True, retry_error_callback=None)
         self._policy.begin()

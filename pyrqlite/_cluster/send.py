@@ -18,6 +18,7 @@ from pyrqlite._cluster.retry_decision import (
 )
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._cluster.watchdog import Watchdog
+from pyrqlite._logs import logger, note_request
 from pyrqlite._protocol.errors import http_error, request_error
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._transport.io import (
@@ -46,8 +47,6 @@ from pyrqlite.node import Node
 if TYPE_CHECKING:
     from pyrqlite._cluster.cluster import Cluster
 
-logger = logging.getLogger("pyrqlite")
-
 _MOST_REDIRECTS = 10
 _SHORT = 500
 # If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
@@ -65,6 +64,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
     """
     nodes = cluster.nodes
     kind = request.kind
+    note_request(request.body or b"")
     if time.monotonic() >= cluster.next_update and cluster.is_update_due(kind):
         yield from update_nodes(cluster)
     failover: _Failover | None = None

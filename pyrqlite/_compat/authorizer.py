@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.workspace import Copies, schema_of
 from pyrqlite._engine.session import Session
+from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -55,7 +56,8 @@ class Checks:
     def allow(self, action: int, name: str | None) -> None:
         """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
         if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
-            from pyrqlite._compat.local_copy import not_authorized
+            with fork_barrier():
+                from pyrqlite._compat.local_copy import not_authorized
 
             raise not_authorized()
 
@@ -116,7 +118,8 @@ class Checks:
     def _check_quotes(
         self, session: Session, statement: Statement, functions: Functions
     ) -> Flow[None]:
-        import apsw
+        with fork_barrier():
+            import apsw
 
         names = (each.name for each in statement.tree.walk(tree.Reference) if not each.table)
         if all(name.quote != '"' for name in names):

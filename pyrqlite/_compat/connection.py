@@ -23,6 +23,7 @@ from pyrqlite._compat.total_changes import TotalChanges
 from pyrqlite._compat.workspace import Copies
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.settings import configure_foreign_keys
+from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import Parameters
@@ -117,7 +118,8 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
         if factory is None:
             return super().cursor(None, *arguments, **options)  # type: ignore[call-overload]
-        from pyrqlite._compat.facade import make_cursor  # it imports this module
+        with fork_barrier():
+            from pyrqlite._compat.facade import make_cursor  # it imports this module
 
         return make_cursor(self, self, factory)
 
@@ -189,7 +191,8 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     @contextmanager
     def _copy(self) -> Iterator[Path]:
         """Copy the database to a temporary file, without the tables of the driver."""
-        from pyrqlite._move.files import make_plain
+        with fork_barrier():
+            from pyrqlite._move.files import make_plain
 
         with self._backup_file() as file:
             make_plain(file)
@@ -210,7 +213,8 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         Raises ProgrammingError if a transaction is open, DatabaseError if the authorizer does not let it read all
         of these tables, and the errors of `Admin.backup`.
         """
-        from pyrqlite.admin._dump import dump
+        with fork_barrier():
+            from pyrqlite.admin._dump import dump
 
         if self._checks.authorizer is not None:
             for name in ("sqlite_master", *self._tables(filter or "%")):

@@ -19,6 +19,7 @@ from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import apply_settings
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
+from pyrqlite._forks import fork_barrier
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.overrides import operations_in, used_override
 from pyrqlite._plan.packed_read import check_texts, unpack_rows
@@ -53,7 +54,8 @@ class Copies:
     @contextmanager
     def take(self, session: Session, schema: Schema, functions: Functions) -> Iterator[LocalCopy]:
         """Return a block with a copy that has this schema and these functions."""
-        from pyrqlite._compat.local_copy import LocalCopy  # it imports apsw
+        with fork_barrier():
+            from pyrqlite._compat.local_copy import LocalCopy  # it imports apsw
 
         try:
             copy = self._idle.pop()

@@ -89,7 +89,15 @@ class Database:
     """A cluster, and what the driver knows about its database."""
 
     def __init__(self, options: Options) -> None:
-        self.cluster = Cluster(options)
+        self.cluster = Cluster(options, self._forget)
+        self._options = options
+        self.locks = LocalQueue()
+        # The causes of a DeterminismWarning that were reported.
+        self.warned: set[tuple[str, ...]] = set()
+        self._know_nothing()
+
+    def _know_nothing(self) -> None:
+        options = self._options
         # By the hash of the text, which may be long. A wrong width only costs a request.
         self.width: Callable[[int], Width] = lru_cache(2048)(lambda _: Width())
         self.schema_cache = SchemaCache()
@@ -98,16 +106,20 @@ class Database:
         self.local = None if options.local is None else FileFreshness(options.local)
         self.own_writes = None if options.is_embedded else OwnWrites()
         self.row_keys = KeyRanges()
-        self.locks = LocalQueue()
         # The driver's tables that this process has made. The cached schema may be older.
         self.created_tables: set[str] = set()
         self.idempotency_keys = IdempotencyKeys()
-        # The causes of a DeterminismWarning that were reported.
-        self.warned: set[tuple[str, ...]] = set()
         self.capabilities = Capabilities()
         # Until when, by monotonic(), a name of the database counts as compared, and as recorded.
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
+
+    def _forget(self) -> None:
+        """Forget all that was true of the last cluster: the name leads to another one."""
+        local = self.local
+        self._know_nothing()
+        if local is not None:
+            local.close()
 
     def expire_schema(self) -> None:
         """Load the schema again before its next use, and drop reserved keys: tables may have changed."""

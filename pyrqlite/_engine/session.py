@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.send import (
     attempt_at,
-    logger,
     request_error_at,
     send_request,
     unknown_outcome,
@@ -24,6 +23,7 @@ from pyrqlite._engine.outcome import Outcome as Outcome
 from pyrqlite._engine.own_writes import OwnWrites, Server
 from pyrqlite._engine.transaction import versions
 from pyrqlite._engine.transaction.mode import Mode
+from pyrqlite._logs import logger
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
@@ -35,6 +35,7 @@ from pyrqlite.options import LEVELS, Options, check_timeout, duration
 if TYPE_CHECKING:
     from weakref import ref
 
+    from pyrqlite._cluster.names import Names
     from pyrqlite._engine.stream import Batches
     from pyrqlite._engine.transaction.transaction import Transaction
 
@@ -158,6 +159,8 @@ class Session:
     contended_names: frozenset[str] = frozenset()
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: list[PendingWrite] = field(default_factory=list)
+    # The addresses of the cluster that the last call has used, if its name is followed.
+    names: Names | None = None
     # The streams that read in pages.
     streams: set[ref[Batches]] = field(default_factory=set)
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._forks import cached_property, with_lock
+from pyrqlite._forks import cached_property, fork_barrier, with_lock
 from pyrqlite._protocol.messages import Item, Result, loads
 from pyrqlite.errors import OperationalError
 
@@ -38,7 +38,8 @@ class ScratchFile:
     _lock: Any
 
     def __init__(self) -> None:
-        import tempfile  # it is slow to import
+        with fork_barrier():
+            import tempfile  # it is slow to import
 
         with_lock(self)
         self.size = 0

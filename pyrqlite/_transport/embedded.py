@@ -9,7 +9,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any, Protocol
 
-from pyrqlite._forks import with_lock
+from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._transport import TransportOptions, reason
 from pyrqlite._transport.io import (
     AnswerLost,
@@ -60,7 +60,8 @@ class _OtherProcess:
     """The process that has the file open. It takes requests on a local socket."""
 
     def __init__(self, options: TransportOptions, url: str, password: str) -> None:
-        from pyrqlite._transport.threads import Urllib3Transport
+        with fork_barrier():
+            from pyrqlite._transport.threads import Urllib3Transport
 
         pair = base64.b64encode(f"process:{password}".encode()).decode()
         headers = {**options.headers, "Authorization": f"Basic {pair}"}
@@ -159,7 +160,8 @@ class EmbeddedTransport:
 
     def _open(self) -> _ThisProcess | _OtherProcess:
         try:
-            from rqlite_embedded import DatabaseInUse, ExtensionError, open_database
+            with fork_barrier():
+                from rqlite_embedded import DatabaseInUse, ExtensionError, open_database
         except ImportError as error:
             raise NotSupportedError(
                 f"the embedded server cannot be loaded ({error}): "

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
 import socket
 import time
 from collections import defaultdict, deque
-from collections.abc import Coroutine, Iterable
+from collections.abc import Awaitable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
 
+from pyrqlite._forks import fork_barrier
 from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
     RESET_ON_CLOSE,
@@ -31,6 +31,7 @@ from pyrqlite._transport import (
 )
 from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (
+    Address,
     AnswerLost,
     DeadlineExceeded,
     NodeSkipped,
@@ -40,6 +41,7 @@ from pyrqlite._transport.io import (
     Response,
     Watch,
 )
+from pyrqlite._transport.lookups import has_name, look_up
 from pyrqlite.node import Node
 
 if TYPE_CHECKING:
@@ -78,7 +80,7 @@ class AsyncioTransport:
             limit.release()
 
     async def _send(self, node: Node, request: Request) -> Response:
-        kept = None if request.has_own_socket else self._take_idle(node)
+        kept = None if request.has_own_socket else self._take_idle(node, request.addresses)
         connection = kept or await self._connect(node, request)
         connection.parser.download = request.download
         body = request.body or b""
@@ -111,7 +113,8 @@ class AsyncioTransport:
 
     async def _send_in_thread(self, node: Node, request: Request) -> Response:
         """Send a request whose bodies are not held in memory. A cancellation ends it before it is raised."""
-        from pyrqlite._transport.transfer import Transfer
+        with fork_barrier():
+            from pyrqlite._transport.transfer import Transfer
 
         if self._closed:
             raise NotSent("the connection was closed")
@@ -137,12 +140,14 @@ class AsyncioTransport:
         finally:
             self._transfers.discard(transport)
 
-    def _take_idle(self, node: Node) -> _LoopConnection | None:
+    def _take_idle(
+        self, node: Node, addresses: tuple[Address, ...] | None = None
+    ) -> _LoopConnection | None:
         """Return an idle connection that the node has not closed meanwhile, or None."""
         idle = self._idle.get(node)
         while idle:
             connection = idle.pop()
-            if connection.is_usable:
+            if connection.is_usable and (addresses is None or connection.address in addresses):
                 return connection
             connection.reset()
         return None
@@ -166,14 +171,15 @@ class AsyncioTransport:
             return connection
         raise failed
 
-    async def _connect_to(self, address: str, node: Node, request: Request) -> _LoopConnection:
+    async def _connect_to(self, address: Address, node: Node, request: Request) -> _LoopConnection:
         loop = asyncio.get_running_loop()
         connection = _LoopConnection(loop, self._connections)
+        connection.address = address
         context = self._options.make_ssl_context() if node.scheme == "https" else None
         connecting = loop.create_connection(
             lambda: connection,
-            address,
-            node.port,
+            address[0],
+            address[1],
             ssl=context,
             server_hostname=node.host if context else None,
         )
@@ -184,18 +190,20 @@ class AsyncioTransport:
             raise
         return connection
 
-    async def _addresses(self, node: Node, request: Request) -> Iterable[str]:
+    async def _addresses(self, node: Node, request: Request) -> Iterable[Address]:
         """Return the addresses of the node's host."""
-        with contextlib.suppress(ValueError):
-            ipaddress.ip_address(node.host)
-            return [node.host]
-        loop = asyncio.get_running_loop()
-        found = await self._in_time(
-            loop.getaddrinfo(node.host, node.port, type=socket.SOCK_STREAM), request
-        )
-        return dict.fromkeys(str(each[4][0]) for each in found)
+        if request.addresses is not None:
+            return request.addresses
+        if not has_name(node) and node.host != "localhost":
+            return [(node.host, node.port)]
+        # `asyncio.run` would wait at its end for a lookup in the loop's own threads.
+        lookup = look_up(node)
+        await self._in_time(asyncio.wrap_future(lookup.done), request)
+        if not lookup.addresses:
+            raise NotSent(lookup.error)
+        return lookup.addresses
 
-    async def _in_time(self, work: Coroutine[Any, Any, T], request: Request) -> T:
+    async def _in_time(self, work: Awaitable[T], request: Request) -> T:
         """Do a part of connecting within the time for it; raises NotSent."""
         seconds = self._options.connect_seconds(request)
         # In older Pythons wait_for() loses a cancellation that comes together with the result.
@@ -309,6 +317,7 @@ class _LoopConnection(asyncio.Protocol):
         self._connections = connections
         self._transport: asyncio.Transport | None = None
         self._is_reset = False
+        self.address: Address = ()
         self._waiter: asyncio.Future[ParsedResponse] | None = None
         self.parser = ResponseParser()
         # When data last moved either way, and for how long the next may take.

@@ -75,6 +75,8 @@ class Download(Protocol):
 
 # Those of a URL. True is a flag without a value; False and None are left out.
 Parameters = Mapping[str, str | bool | None]
+# Where a socket connects to, as `socket.getaddrinfo` gives it.
+Address = tuple[Any, ...]
 Watch = Callable[[], Any]  # returns a bool, or an awaitable of one
 
 
@@ -102,6 +104,8 @@ class Request(NamedTuple):
     has_own_socket: bool = False
     # A blocking transport calls it very often while it waits, and gives the request up once it returns True.
     is_cancelled: Callable[[], bool] | None = None
+    # It goes to one of these addresses of the node. If this is None, the transport looks the host up.
+    addresses: tuple[Address, ...] | None = None
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.
     watch: Watch | None = None

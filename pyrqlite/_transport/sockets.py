@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import os
+import socket
 import time
 from collections.abc import Callable
+from concurrent import futures
+from functools import partial
 
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import HTTPError
 
 from pyrqlite._transport import TransportOptions, connect_error, next_probe_delay
-from pyrqlite._transport.io import NodeUnresponsive, Request, Watch
+from pyrqlite._transport.io import Address, NodeUnresponsive, NotSent, Request, Watch
+from pyrqlite._transport.lookups import has_name, look_up
 from pyrqlite.node import Node
 
 
@@ -22,12 +27,64 @@ def open_connection(options: TransportOptions, node: Node, request: Request) -> 
         connection = HTTPSConnection(node.host, node.port, timeout=seconds, ssl_context=context)
     else:
         connection = HTTPConnection(node.host, node.port, timeout=seconds)
+    if request.addresses is not None or has_name(node):
+        addresses = request.addresses
+        if addresses is None:
+            lookup = look_up(node)
+            futures.wait([lookup.done], seconds)
+            if not (addresses := lookup.addresses):
+                raise NotSent(lookup.error)
+        # The hook of urllib3 for other ways to connect. TLS still checks the name.
+        connection._new_conn = partial(_connect, addresses, options, request)  # type: ignore[method-assign]
     try:
         connection.connect()
     except (OSError, HTTPError) as error:
         connection.close()
         raise connect_error(error, seconds) from error
     return connection
+
+
+def _connect(
+    addresses: tuple[Address, ...], options: TransportOptions, request: Request
+) -> socket.socket:
+    """Return a socket to the first of the addresses that accepts one; raises OSError."""
+    failed = OSError("its name has no address")
+    for address in addresses:
+        try:
+            sock = socket.socket(socket.AF_INET if len(address) == 2 else socket.AF_INET6)
+        except OSError as error:  # this machine has no IPv6
+            failed = error
+            continue
+        try:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            sock.settimeout(options.connect_seconds(request))
+            sock.connect(address)
+        except OSError as error:
+            sock.close()
+            failed = error
+        except BaseException:
+            sock.close()
+            raise
+        else:
+            return sock
+    raise failed
+
+
+def identity_of(sock: socket.socket) -> tuple[int, int] | None:
+    """Return what tells the open file at a socket's descriptor from any other; None if it is closed."""
+    try:
+        found = os.fstat(sock.fileno())
+    except OSError:  # on Windows always: there a socket is not a file
+        return None
+    return found.st_dev, found.st_ino
+
+
+def close_if_own(sock: socket.socket, identity: tuple[int, int] | None) -> None:
+    """Close a socket, unless the program has closed its descriptor: by now that may be a file of the program."""
+    if identity_of(sock) == identity:
+        sock.close()
+    else:
+        sock.detach()
 
 
 def wait_watched(

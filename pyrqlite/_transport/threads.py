@@ -7,13 +7,13 @@ are sent in one piece: http.client sends two, which costs a system call on eithe
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import math
 import select
 import socket
 import ssl
 import time
+import weakref
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -23,7 +23,7 @@ from urllib3.exceptions import HTTPError
 from urllib3.util.wait import wait_for_read, wait_for_write
 
 from pyrqlite import _transport
-from pyrqlite._forks import with_lock
+from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
     RESET_ON_CLOSE,
@@ -36,12 +36,13 @@ from pyrqlite._transport import (
 from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
 from pyrqlite._transport.io import (
     PIECE,
+    Address,
     AnswerLost,
     NodeUnresponsive,
     Request,
     Response,
 )
-from pyrqlite._transport.sockets import open_connection, wait_watched
+from pyrqlite._transport.sockets import close_if_own, identity_of, open_connection, wait_watched
 from pyrqlite.node import Node
 
 _SENT_AT_ONCE = 1 << 18
@@ -49,8 +50,6 @@ _SENT_AT_ONCE = 1 << 18
 _SMALL = 1 << 13
 _MOST_IDLE = 64  # for each node
 _CANCEL_INTERVAL = 0.01  # seconds
-# A forked process keeps its parent's sockets until it ends, and never uses them.
-_inherited: list[_Connection] = []
 _refused_early = contextlib.suppress(BrokenPipeError, ConnectionResetError)
 
 
@@ -58,11 +57,16 @@ class _Connection:
     """A connection to a node, and the headers that all its requests share."""
 
     def __init__(self, connection: HTTPConnection, node: Node, options: TransportOptions) -> None:
-        self._connection = connection
         self.sock: socket.socket = connection.sock
         keep_alive(self.sock)
         self.idle_since = 0.0
-        self.close = connection.close
+        self._identity = identity_of(self.sock)
+        # The finalizer keeps the socket, which would close its descriptor without a look.
+        self._finalizer = weakref.finalize(self, close_if_own, self.sock, self._identity)
+        self._finalizer.atexit = False  # other threads, and functions of `atexit`, may still use it
+        self._peer: tuple[object, ...] = ()
+        with contextlib.suppress(OSError):  # the node has reset it already
+            self._peer = self.sock.getpeername()[:2]
         self.parser = ResponseParser()
         self._timeout: float | None = self.sock.gettimeout()
         # By `perf_counter`: when the wait began, and the earliest moment for the driver's own time-out.
@@ -72,6 +76,20 @@ class _Connection:
         self._poll = select.poll() if hasattr(select, "poll") else None
         if self._poll is not None:
             self._poll.register(self.sock, select.POLLIN)
+
+    def close(self) -> None:
+        """Close the socket. While Python exits, a finalizer does not run."""
+        self._finalizer.detach()
+        close_if_own(self.sock, self._identity)
+
+    def is_usable(self, addresses: tuple[Address, ...] | None) -> bool:
+        """Return whether an idle connection can carry a request for one of these addresses."""
+        return (
+            time.monotonic() - self.idle_since < MAX_IDLE_SECONDS
+            and (addresses is None or any(each[:2] == self._peer for each in addresses))
+            and identity_of(self.sock) == self._identity  # a daemon closes all descriptors
+            and not self.is_readable(0.0)
+        )
 
     def is_readable(self, seconds: float) -> bool:
         """Return whether the node sends something, or closes the connection, within so many seconds."""
@@ -176,14 +194,16 @@ class Urllib3Transport:
         # The connection that was used last is taken first.
         self._idle: dict[Node, list[_Connection]] = {}
         self._closed = False
-        with_lock(self, lambda transport: _inherited.extend(transport._take_all()))
+        # A forked process closes its copies. That sends nothing, so the parent can go on.
+        with_lock(self, Urllib3Transport._close_idle)
 
     def send(self, node: Node, request: Request) -> Response:
         if request.is_transfer:
-            from pyrqlite._transport.transfer import Transfer
+            with fork_barrier():
+                from pyrqlite._transport.transfer import Transfer
 
             return Transfer(self._options).send(node, request)
-        kept = None if request.has_own_socket else self._take_idle(node)
+        kept = None if request.has_own_socket else self._take_idle(node, request.addresses)
         connection = kept or self._connect(node, request)
         connection.parser.download = request.download
         try:
@@ -211,7 +231,9 @@ class Urllib3Transport:
             idle.append(connection)
         return Response(answer.status, answer.headers, answer.body, node)
 
-    def _take_idle(self, node: Node) -> _Connection | None:
+    def _take_idle(
+        self, node: Node, addresses: tuple[Address, ...] | None = None
+    ) -> _Connection | None:
         """Return an idle connection that the node has not closed, or None."""
         idle = self._idle.get(node)
         while idle:
@@ -219,8 +241,7 @@ class Urllib3Transport:
                 connection = idle.pop()
             except IndexError:  # another thread took the last one
                 break
-            is_recent = time.monotonic() - connection.idle_since < MAX_IDLE_SECONDS
-            if is_recent and not connection.is_readable(0.0):
+            if connection.is_usable(addresses):
                 return connection
             connection.close()
         return None
@@ -234,25 +255,18 @@ class Urllib3Transport:
                 return True
         return False
 
-    def _take_all(self) -> list[_Connection]:
+    def _close_idle(self) -> None:
         idle, self._idle = self._idle, {}
-        return [connection for connections in idle.values() for connection in connections]
+        for connections in list(idle.values()):
+            for connection in connections:
+                connection.close()
 
     def _connect(self, node: Node, request: Request) -> _Connection:
         return _Connection(open_connection(self._options, node, request), node, self._options)
 
     def close(self) -> None:
         self._closed = True
-        for connection in self._take_all():
-            connection.close()
-
-
-@atexit.register
-def _close_inherited() -> None:
-    """Close the copies that this process has. That sends nothing, so the parent can go on."""
-    for connection in _inherited:
-        with contextlib.suppress(OSError):  # a daemon closes all descriptors
-            connection.close()
+        self._close_idle()
 
 
 def read_response(read: Callable[[], bytes], parser: ResponseParser) -> ParsedResponse:

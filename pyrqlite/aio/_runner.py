@@ -7,6 +7,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from pyrqlite._forks import fork_barrier
 from pyrqlite._transport.io import (
     Flow,
     Request,
@@ -26,8 +27,10 @@ AsyncSender = Callable[[Node, Request], Awaitable[Response]]
 
 async def run(flow: Flow[T], send: AsyncSender) -> T:
     """Run a flow to its end and return its result. A cancellation ends the flow before it is raised."""
+    barrier = fork_barrier()
     try:
-        step = next(flow)
+        with barrier:
+            step = next(flow)
         while True:
             answer: Response | list[SendResult] | None = None
             try:
@@ -38,12 +41,14 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
                 else:
                     answer = await _send_all(step, send)
             except TransportError as error:
-                step = flow.throw(error)
+                with barrier:
+                    step = flow.throw(error)
             except BaseException as cause:
                 interrupt(flow, step, cause)
                 raise
             else:
-                step = flow.send(answer)
+                with barrier:
+                    step = flow.send(answer)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     finally:

@@ -11,6 +11,7 @@ from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._connection_base import BaseConnection
 from pyrqlite._engine.attempts import Attempts
 from pyrqlite._engine.database import Database, acquire, check_same_server, release
+from pyrqlite._engine.moves import release_own_locks
 from pyrqlite._engine.read import last_write
 from pyrqlite._engine.session import Session
 from pyrqlite._engine.transaction.control import (
@@ -22,7 +23,7 @@ from pyrqlite._engine.transaction.control import (
     pipelining,
     rollback,
 )
-from pyrqlite._engine.transaction.locks import release_locks
+from pyrqlite._forks import fork_barrier
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow
@@ -105,6 +106,10 @@ class AsyncConnection(BaseConnection[R]):
 
         :meta private:
         """
+        with self._logged():
+            return await self._run_alone(flow)
+
+    async def _run_alone(self, flow: Flow[T]) -> T:
         flow = self._with_recovery(self.session, flow)
         alone = not self._mode.autocommit or self._transaction is not None
         with self._lock:  # the other task may be in another thread
@@ -230,12 +235,14 @@ class AsyncConnection(BaseConnection[R]):
 
     async def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        await self._run_in_loop(self.session, release_locks(self.session))
+        with self._logged():
+            await self._run_in_loop(self.session, release_own_locks(self.session))
 
     @property
     def admin(self) -> AsyncAdmin:
         """The administration of the cluster: nodes, backups, loading."""
-        from pyrqlite.aio.admin import AsyncAdmin
+        with fork_barrier():
+            from pyrqlite.aio.admin import AsyncAdmin
 
         return AsyncAdmin(self)
 
@@ -288,7 +295,8 @@ class AsyncConnection(BaseConnection[R]):
         session = self._detach()
         if session is None:
             return
-        await self._run_in_loop(session, release_locks(session))
+        with self._logged():
+            await self._run_in_loop(session, release_own_locks(session))
         await _transports.release(
             self._first_loop,
             session.cluster,

@@ -246,7 +246,7 @@ def test_pytest_belongs_to_the_plugin_alone() -> None:
 
 
 # Modules that all packages may import, and what else each private package may. Whoever is not here may import all.
-SHARED = {"errors", "events", "options", "types", "row", "node", "selectors", "_forks"}
+SHARED = {"errors", "events", "options", "types", "row", "node", "selectors", "_forks", "_logs"}
 ROOMS = {
     "_sql": set(),
     "_protocol": set(),

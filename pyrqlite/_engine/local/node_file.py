@@ -19,7 +19,6 @@ rqlite allows that, but a careless reader gets wrong rows, or makes the node los
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -27,7 +26,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._engine.transaction import versions
-from pyrqlite._forks import with_lock
+from pyrqlite._forks import before_fork, with_lock
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.local_read import Columns, plain_columns
 from pyrqlite._plan.overrides import operations_in, used_override
@@ -373,21 +372,13 @@ def release(file: NodeFile) -> None:
             file.close()
 
 
-# Its `files` are locked during a fork. Several threads may fork at once.
-_locked = threading.local()
-
-
-def _before_fork() -> None:
-    _locked.files = [*_files.values()]
-    for file in _locked.files:
+def _close_files() -> list[Any]:
+    """Close the files for a fork, and return their locks, which keep them closed."""
+    files = [*_files.values()]
+    for file in files:
         file._lock.acquire()
         file.close()
+    return [file._lock for file in files]
 
 
-def _in_parent() -> None:
-    for file in _locked.files:
-        file._lock.release()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent)
+before_fork.append(_close_files)

@@ -9,11 +9,11 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.retry_policies import with_deadline
-from pyrqlite._cluster.send import logger
 from pyrqlite._engine.local.file_freshness import FileFreshness
 from pyrqlite._engine.local.node_file import Known, NodeFile
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import versions
+from pyrqlite._logs import logger
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._sql.statement import Query

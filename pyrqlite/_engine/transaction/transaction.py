@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
 from typing import TypeVar
 
+from pyrqlite._cluster.names import ClusterMovedError
 from pyrqlite._engine.dry_run import DryRun, dry_run
 from pyrqlite._engine.schema import check_version, schema_after
 from pyrqlite._engine.session import Session
@@ -314,6 +315,10 @@ class Transaction:
 
     def check_usable(self) -> None:
         """Raise OperationalError if the transaction has failed or ended."""
+        if self._status is Status.FAILED and isinstance(self.error, ClusterMovedError):
+            if not (self.is_explicit or self.history.writes or self.history.savepoints):
+                self._status = Status.REFUSED  # a program that only reads never rolls back
+            raise self.error
         if self._status is Status.FAILED:
             raise OperationalError(
                 f"the transaction has failed, and has to be rolled back before anything else: {self.error}"

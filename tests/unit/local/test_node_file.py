@@ -14,7 +14,7 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite import InterfaceError
+from pyrqlite import InterfaceError, _forks
 from pyrqlite._engine.local import node_file
 from pyrqlite._engine.local.node_file import FileRows, Known, NodeFile
 from pyrqlite._engine.transaction import versions
@@ -371,10 +371,12 @@ def test_two_threads_fork_at_once(file: NodeFile, monkeypatch: pytest.MonkeyPatc
         lock = threading.Semaphore(3)
         patch.setattr(file, "_lock", lock)
         patch.setattr(node_file, "_files", {"": file})
-        node_file._before_fork()
-        other.submit(node_file._before_fork).result()
-        node_file._in_parent()
-        other.submit(node_file._in_parent).result()
+        patch.setattr(_forks, "_forking", threading.Semaphore(2))
+        patch.setattr(_forks, "_barriers", set())
+        _forks._stop_threads()
+        other.submit(_forks._stop_threads).result()
+        _forks._resume_threads()
+        other.submit(_forks._resume_threads).result()
     assert all(lock.acquire(blocking=False) for _ in range(3))
 
 

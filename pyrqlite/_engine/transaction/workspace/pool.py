@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
+from pyrqlite._forks import fork_barrier
 from pyrqlite._sql.schema import Schema
 
 if TYPE_CHECKING:
@@ -30,5 +31,6 @@ def take_sandbox(schema: Schema, encoding: str) -> Sandbox:
 
 def give_back(schema: Schema, encoding: str, sandbox: Sandbox) -> None:
     """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
-    sandbox.reset()
+    with fork_barrier():  # a rollback is not a flow
+        sandbox.reset()
     schema.keep(_new_pool, encoding).append(sandbox)

@@ -1,0 +1,60 @@
+"""What a connection does when the name of its cluster has moved to another one (`_cluster/names.py`)."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from pyrqlite._cluster.names import ClusterMovedError
+from pyrqlite._engine.session import PendingWrite, Session
+from pyrqlite._engine.transaction.locks import release_locks
+from pyrqlite._engine.transaction.transaction import Status
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import OperationalError
+
+T = TypeVar("T")
+
+
+def on_one_cluster(session: Session, flow: Flow[T]) -> Flow[T]:
+    """Return `flow` so that it reaches only the cluster that the name leads to when it begins."""
+    return flow if session.cluster.names is None else _follow(session, flow)
+
+
+def release_own_locks(session: Session) -> Flow[None]:
+    """Return `release_locks` for the cluster that the connection has used last. It waits for no resolver."""
+    names, flow = session.names or session.cluster.names, release_locks(session)
+    return flow if names is None else names.pinned(flow)
+
+
+def _follow(session: Session, flow: Flow[T]) -> Flow[T]:
+    cluster = session.cluster
+    assert cluster.names is not None
+    yield from cluster.names.check_if_due(session.options.deadline)
+    names = cluster.current_names()
+    assert names is not None
+    if session.names is not None and session.names is not names:
+        _leave(session)
+    session.names = names
+    return (yield from names.pinned(flow))
+
+
+def _leave(session: Session) -> None:
+    """End what the connection has begun on the old cluster."""
+    transaction = session.transaction
+    if (
+        transaction is not None
+        and transaction.status is Status.ACTIVE
+        and (not transaction.history.is_empty or transaction.lock.holder is not None)
+    ):
+        transaction.fail(ClusterMovedError())
+    for reference in [*session.streams]:
+        if (batches := reference()) is not None and batches.may_see(None):
+            batches.fail(
+                OperationalError(
+                    "the name of the cluster has moved to another one: run the query again"
+                )
+            )
+    # The new cluster cannot tell whether the old one has applied a write.
+    session.interrupted_writes = [
+        write if write.key and write.key.is_applied is not None else PendingWrite(None, None)
+        for write in session.interrupted_writes
+    ]

@@ -1,0 +1,246 @@
+"""A process follows a name to another cluster, and never mixes two clusters."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import aio
+from pyrqlite._transport.io import AnswerLost, Request, Response
+from pyrqlite._transport.threads import Urllib3Transport
+from pyrqlite.node import Node
+from rqlite_embedded import EmbeddedServer
+from tests.rqlited import NodeOptions, User
+from tests.servers import ClusterFactory
+
+URL = "http://db.test:4001"
+INSERT = "INSERT INTO sale(n) VALUES (?)"
+
+
+class Dns:
+    """The resolver and the clock. It gives ports too, so that all nodes can be on one machine."""
+
+    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+        self.is_answering = threading.Event()
+        self.is_answering.set()
+        self._ports: list[int] = []
+        self._skipped = 0.0
+        self._real, clock = socket.getaddrinfo, time.monotonic
+        patch.setattr(socket, "getaddrinfo", self._resolve)
+        patch.setattr(time, "monotonic", lambda: clock() + self._skipped)
+
+    def _resolve(self, host: str, port: int, *rest: Any, **options: Any) -> list[Any]:
+        if host != "db.test":
+            return self._real(host, port, *rest, **options)
+        self.is_answering.wait()
+        if not self._ports:
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        return [self._real("127.0.0.1", each, *rest, **options)[0] for each in self._ports]
+
+    def point_to(self, *urls: str, after: float = 60) -> None:
+        self._ports = [int(url.rstrip("/").rpartition(":")[2]) for url in urls]
+        self._skipped += after
+
+
+@pytest.fixture
+def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Dns]:
+    made = Dns(monkeypatch)
+    yield made
+    made.is_answering.set()
+    for thread in threading.enumerate():
+        if thread.name == "pyrqlite lookup":
+            thread.join()
+
+
+def run(url: str, sql: str, **options: Any) -> list[Any]:
+    with closing(pyrqlite.connect(url, autocommit=True, **options)) as connection:
+        cursor = connection.execute(sql)
+        return [row[0] for row in cursor] if cursor.description else []
+
+
+def create(url: str, **options: Any) -> str:
+    run(url, "CREATE TABLE sale(id INTEGER PRIMARY KEY, n)", **options)
+    return url
+
+
+def sales(url: str, **options: Any) -> list[int]:
+    return run(url, "SELECT n FROM sale ORDER BY n", **options)
+
+
+@pytest.fixture
+def blue(dns: Dns) -> Iterator[str]:
+    with EmbeddedServer() as server:
+        dns.point_to(server.url)
+        yield create(server.url)
+
+
+@pytest.fixture
+def green() -> Iterator[str]:
+    with EmbeddedServer() as server:
+        yield create(server.url)
+
+
+def test_an_open_connection_follows_and_forgets(dns: Dns, blue: str, green: str) -> None:
+    run(green, "ALTER TABLE sale ADD note DEFAULT 'green'")
+    with closing(pyrqlite.connect(URL, exactly_once=True)) as connection:
+        for n in range(3):
+            connection.execute(INSERT, [n])
+            connection.commit()
+        dns.point_to(green)
+        row = connection.execute(f"{INSERT} RETURNING *", [9]).fetchone()
+        connection.commit()
+    assert (row and tuple(row), sales(blue), sales(green)) == ((1, 9, "green"), [0, 1, 2], [9])
+
+
+def test_an_event_loop_follows(dns: Dns, blue: str, green: str) -> None:
+    async def main() -> None:
+        connection = await aio.connect(URL, autocommit=True)
+        await connection.execute(INSERT, [1])
+        dns.point_to(green)
+        await asyncio.gather(*(connection.execute(INSERT, [2]) for _ in range(3)))
+        await connection.close()
+
+    asyncio.run(main())
+    assert (sales(blue), sales(green)) == ([1], [2, 2, 2])
+
+
+@pytest.mark.parametrize("then", ["COMMIT", "SELECT * FROM sale"])
+def test_a_transaction_has_to_run_again(dns: Dns, blue: str, green: str, then: str) -> None:
+    with closing(pyrqlite.connect(URL)) as connection:
+        connection.execute(INSERT, [1])
+        dns.point_to(green)
+        with pytest.raises(pyrqlite.SerializationError, match="moved"):
+            connection.execute(then)
+        connection.rollback()
+        connection.execute(INSERT, [2])
+        connection.commit()
+    assert (sales(blue), sales(green)) == ([], [2])
+
+
+def test_a_reader_goes_on_without_a_rollback(dns: Dns, blue: str, green: str) -> None:
+    run(green, "INSERT INTO sale(n) VALUES (7)")
+    with closing(pyrqlite.connect(URL)) as connection:
+        assert not connection.execute("SELECT n FROM sale").fetchall()
+        dns.point_to(green)
+        with pytest.raises(pyrqlite.SerializationError, match="moved"):
+            connection.execute("SELECT n FROM sale")
+        assert connection.execute("SELECT n FROM sale").fetchall() == [(7,)]
+
+
+def test_a_lost_write_is_not_sent_to_a_copy(
+    dns: Dns, blue: str, green: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real, writes = Urllib3Transport.send, []
+
+    def send(transport: Urllib3Transport, node: Node, request: Request) -> Response:
+        response = real(transport, node, request)
+        if b"4242424242]" in (request.body or b""):
+            writes.append(request)
+            dns.point_to(green)
+            run(URL, "SELECT 1", exactly_once=True)  # as another thread would
+            raise AnswerLost("cut")
+        return response
+
+    with closing(pyrqlite.connect(URL, autocommit=True, exactly_once=True)) as connection:
+        connection.execute(INSERT, [1])
+        monkeypatch.setattr(Urllib3Transport, "send", send)
+        with pytest.raises(pyrqlite.OutcomeUnknownError):
+            connection.execute(INSERT, [4242424242])
+        monkeypatch.setattr(Urllib3Transport, "send", real)
+    assert (len(writes), sales(blue), sales(green)) == (1, [1, 4242424242], [])
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_working_process_needs_no_resolver(dns: Dns, blue: str, hangs: bool) -> None:
+    run(URL, "INSERT INTO sale(n) VALUES (1)")
+    if hangs:
+        dns.is_answering.clear()
+    dns.point_to()  # and the sockets are too old now
+    assert sales(URL, deadline=4) == [1]
+
+
+@pytest.mark.parametrize("limit", ["deadline", "connect_timeout"])
+def test_a_resolver_that_hangs_is_given_up(dns: Dns, limit: str) -> None:
+    options: dict[str, Any] = {limit: 0.05}
+
+    async def main() -> None:
+        connection = await aio.connect(URL, **options)
+        with pytest.raises(pyrqlite.OperationalError, match="resolver"):
+            await connection.execute("SELECT 1")
+        await connection.close()
+
+    dns.is_answering.clear()
+    with pytest.raises(pyrqlite.OperationalError, match="resolver"):
+        run(URL, "SELECT 1", **options)
+    asyncio.run(main())
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+@pytest.mark.parametrize("may_see_status", [True, False])
+def test_two_real_clusters(dns: Dns, cluster_factory: ClusterFactory, may_see_status: bool) -> None:
+    users = (User("admin", "a", ("all",)), User("app", "b", ("query", "execute")))
+    options = NodeOptions(
+        users=users, foreign_keys=may_see_status, raft_timeout="1s", extra=("-join-as", "admin")
+    )
+    old, new = cluster_factory(3, options), cluster_factory(3, options)
+    admin: dict[str, Any] = {"user": "admin", "password": "a"}
+    login: dict[str, Any] = admin if may_see_status else {"user": "app", "password": "b"}
+    for cluster in (old, new):
+        create(cluster.leader().url, **admin)
+    first, second = old.followers()
+    dns.point_to(first.url)
+    with closing(pyrqlite.connect(URL, **login)) as connection:
+        # The name rotates in the middle of transactions. Meanwhile the driver discovers the nodes.
+        for urls in ([second.url], old.urls, [old.leader().url], [first.url]):
+            connection.execute(INSERT, [1])
+            dns.point_to(*urls)
+            connection.commit()
+        connection.execute(INSERT, [2])
+        first.kill()
+        dns.point_to(second.url, after=20)
+        connection.commit()
+
+        connection.execute(INSERT, [3])
+        dns.point_to(new.followers()[0].url)
+        with pytest.raises(pyrqlite.SerializationError, match="moved"):
+            connection.commit()
+        for _ in range(2):
+            connection.execute(INSERT, [4])
+            connection.commit()
+            dns.point_to(*new.urls)
+    assert sales(old.leader().url, **admin) == [1, 1, 1, 1, 2]
+    assert sales(new.leader().url, **admin) == [4, 4]
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+def test_a_name_moves_after_its_only_known_node_is_gone(
+    dns: Dns, cluster_factory: ClusterFactory, green: str
+) -> None:
+    cluster = cluster_factory(3, NodeOptions(raft_timeout="1s"))
+    create(cluster.leader().url)
+    first, second = cluster.followers()
+    dns.point_to(first.url)
+    with closing(pyrqlite.connect(URL, discovery=False)) as connection:
+        connection.execute(INSERT, [1])
+        first.kill()
+        dns.point_to(second.url, after=0)
+        connection.commit()
+        connection.execute(INSERT, [2])
+        assert sales(second.url) == [1]
+        cluster.stop()
+        dns.point_to(green, after=0)
+        with pytest.raises(pyrqlite.SerializationError, match="moved"):
+            connection.commit()
+        connection.execute(INSERT, [3])
+        connection.commit()
+    assert sales(green) == [3]
