@@ -26,6 +26,7 @@ from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.violations import resolve_violation
 from pyrqlite._engine.write import KeysOffError, change_database, write
 from pyrqlite._plan.counts import reads_rowid, writes_internally
+from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import begins_with_common_tables
 from pyrqlite._sql.ddl import no_effect_query
@@ -157,7 +158,11 @@ def _dispatch(
             return (yield from (flow if options.queue else in_turn(session, flow)))
         except KeysOffError:
             return (yield from _write_in_transaction(session, statement, rows, options))
-    prepared = prepare(session, plan(statement, None), rows, options)
+    schema = None
+    if kind is StatementKind.DEFINITION and may_choose_rows(statement):
+        session.database.expire_schema()  # DDL asserts no definitions
+        schema = yield from current_schema(session)
+    prepared = prepare(session, plan(statement, schema), rows, options)
     if kind is StatementKind.READ and not options.queue:
         query = Query(statement, prepared.statement, prepared.values)
         return (yield from read(session, query, options))

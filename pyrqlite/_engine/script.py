@@ -31,7 +31,9 @@ from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.violations import classify_script_error
 from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
+from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.definitions import used_names
+from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.key_uses import may_use_keys
@@ -187,7 +189,8 @@ def write_script(
 ) -> Flow[Outcome]:
     """Apply all statements of a script, or none if one fails. `settings` has the PRAGMAs that hold for each."""
     needs_schema = any(map(depends_on_settings, statements, settings)) or any(
-        each.kind is StatementKind.WRITE or each.verb == "DROP" for each in statements
+        each.kind is StatementKind.WRITE or each.verb == "DROP" or may_choose_rows(each)
+        for each in statements
     )
     for _ in range(MOST_PREPARATIONS):
         stored = (yield from current_schema(session)) if needs_schema else None
@@ -219,14 +222,15 @@ def _attempt(
     for_keys = known
 
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
-        is_checked = depends_on_settings(statement, own)
-        # The cached schema lacks the DEFAULTs, triggers and foreign keys of that DDL.
+        is_checked, chooses_rows = depends_on_settings(statement, own), may_choose_rows(statement)
+        # The cached schema lacks the DEFAULTs, keys, triggers and foreign keys of that DDL.
         if (
             defined
             and schema is None
             and (
                 is_checked
                 or may_insert_into(statement, defined)
+                or (chooses_rows and not defined.isdisjoint(names_in(statement.tree)))
                 or (may_skip_keys and for_keys is None and statement.kind is StatementKind.WRITE)
             )
         ):
@@ -235,14 +239,14 @@ def _attempt(
             )
         if is_checked:
             refuse_other_effect(statement, schema or known, own)
+        current = schema or known
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
             if for_keys is not None and may_change_checks(statement, for_keys):
                 for_keys = None
-        current = schema
-        if current is None and statement.kind is StatementKind.WRITE:
-            current = known
+        if statement.kind is not StatementKind.WRITE and not chooses_rows:
+            current = schema
         if known is not None:
             used |= used_names(statement, known, frozenset())
         planned = _plan_with_keys(statement, current, is_after_ddl=bool(defined))

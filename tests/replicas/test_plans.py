@@ -15,6 +15,7 @@ from tests.replicas.nodes import (
     lead_without_statistics,
     let_differ,
     rows,
+    settle,
 )
 from tests.replicas.workload import DONE, Body, connected, run
 from tests.rqlited import RqlitedCluster
@@ -126,7 +127,7 @@ class TestWrites:
 
     FROM = f"UPDATE last SET source = t.id FROM t WHERE {FILTER}"
     SELECT = f"INSERT INTO copied(source) SELECT id FROM t WHERE {FILTER}"
-    ONE = f"INSERT OR REPLACE INTO copied(id, source) SELECT id, a FROM t WHERE {FILTER} LIMIT 1"
+    ONE = f"REPLACE INTO copied(id, source) SELECT * FROM (SELECT id, a FROM t WHERE {FILTER}) LIMIT 1"
     CASES = pytest.mark.parametrize(
         ("write", "look", "table"),
         [
@@ -155,6 +156,34 @@ class TestWrites:
     def test_warned_of(self, planned: RqlitedCluster, write: str, look: str, table: str) -> None:
         with connected(planned) as connection, pytest.warns(pyrqlite.DeterminismWarning):
             connection.execute(write)
+
+
+class TestTies:
+    """Writes that take the first of some rows that tie."""
+
+    FIRST = f"SELECT id FROM t WHERE {FILTER} ORDER BY doc"
+    CLAIM = f"UPDATE t SET a = 7 WHERE id = ({FIRST} LIMIT 1)"
+
+    def test_without_the_driver_nodes_take_other_rows(self, planned: RqlitedCluster) -> None:
+        execute(planned, self.CLAIM)
+        settle(planned)
+        assert differing_tables(planned) == {"t"}
+
+    def test_all_nodes_take_the_same_rows(self, planned: RqlitedCluster) -> None:
+        with connected(planned) as connection:
+            for autocommit in True, False:
+                connection.autocommit = autocommit
+                connection.execute(f"CREATE TABLE kept_{autocommit} AS {CUT}")
+                connection.execute(f"UPDATE last SET source = ({self.FIRST})")
+                connection.execute(f"INSERT INTO copied(source) {self.FIRST} LIMIT 2 OFFSET 1")
+                assert connection.execute(f"{self.CLAIM} RETURNING id").fetchall()
+                connection.executemany(self.CLAIM.replace("7", "?"), [(8,), (9,)])
+                connection.commit()
+            connection.executescript(
+                f"CREATE TABLE kept AS {CUT}; DELETE FROM t WHERE id IN ({CUT})"
+            )
+        settle(planned)
+        assert differing_tables(planned) == set()
 
 
 class TestSteps:

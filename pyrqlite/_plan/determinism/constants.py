@@ -9,6 +9,7 @@ from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.computed_times import guard_computed_times
 from pyrqlite._plan.determinism.defaults import complete
 from pyrqlite._plan.determinism.random_values import guard_random_values
+from pyrqlite._plan.determinism.ties import break_ties
 from pyrqlite._plan.determinism.warnings import Cause, extension_clocks, write_causes
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -17,7 +18,9 @@ from pyrqlite._sql.statement import Statement, StatementKind
 class Constants(NamedTuple):
     """How a statement becomes the same on every node."""
 
-    statement: Statement  # with its DEFAULTs, and with tests for what only the server knows
+    statement: (
+        Statement  # with its DEFAULTs, keys for ties, and tests for what only the server knows
+    )
     calls: Calls  # what `freeze` replaces in it
     causes: Sequence[Cause] = ()  # what may differ between nodes even so
     counts_rows: bool = False  # the server refuses it if it finds more than one row
@@ -27,7 +30,7 @@ def plan_constants(statement: Statement, schema: Schema | None) -> Constants:
     """Return a statement that is ready for `freeze`. Raises NotSupportedError if constants cannot serve."""
     if statement.kind is StatementKind.READ:
         return Constants(statement, calls_in(statement))
-    completed = complete(statement, schema) if schema else statement
+    completed = complete(break_ties(statement, schema), schema) if schema else statement
     tested = guard_computed_times(completed, schema)
     counted = guard_random_values(tested)
     calls = calls_in(counted)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from pyrqlite._plan.cascades import fired_triggers, writes_of
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
+from pyrqlite._plan.determinism.ties import depends_on_order, find_ties, has_limit
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
 from pyrqlite._sql.identifiers import fold
@@ -31,8 +32,10 @@ _MESSAGES = {
     "decides their keys or which of them conflict; ORDER BY a unique key, or give the keys",
     "from": "UPDATE {} ... FROM takes one of several matching rows, on each node perhaps another: make sure that "
     "no more than one matches",
-    "limit": "a LIMIT without ORDER BY in a write to {} takes the rows that each node finds first: ORDER BY a "
-    "unique key",
+    "ties": "a write to {} takes the first rows of a query in which rows can tie, and the driver cannot add a key "
+    "to its order: each node may take other rows; ORDER BY columns that are unique together",
+    "stored ties": "{} {} takes the first rows of a query in which rows can tie: each node may take other rows; "
+    "end its ORDER BY with a unique key",
     "steps": "UPDATE {} moves rows along a unique index one by one: on a node that takes them in another order the "
     "whole transaction may fail, and be missing there; update row by row, or move the values out of the way first",
     "rowid": "a write uses the rowid of {}, which is not an INTEGER PRIMARY KEY: each node can number these rows "
@@ -59,6 +62,8 @@ def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
             return tuple(dict.fromkeys(_causes_in(root, schema)))
         case tree.CreateTable() if any(map(sources_of, root.walk(tree.Check))):
             return (_cause("check", root.name.name.text),)
+        case tree.CreateTableAs() if None in find_ties(root, schema):
+            return (_cause("ties", root.name.name.text),)
         case tree.CreateTrigger() | tree.CreateView() if sources_of(root) & _VARIES:
             return (_cause(root.kind, root.name.name.text),)
         case tree.Unknown(names=names):
@@ -88,10 +93,9 @@ def extension_clocks(calls: Iterable[tree.Call]) -> list[Cause]:
 def _causes_in(write: tree.Write, schema: Schema) -> Iterator[Cause]:
     target = write.target.name.folded
     table = schema.table(target)
-    # One walk serves all rules. What RETURNING computes is not stored.
+    # What RETURNING computes is not stored.
     parts = (part for part in write.children() if part is not write.returning)
-    nodes = [node for part in parts for node in part.walk(tree.Node)]
-    names = [node for node in nodes if isinstance(node, tree.Name)]
+    names = [name for part in parts for name in part.walk(tree.Name)]
 
     yield from _of_triggers(fired_triggers(write, schema), schema)
     if table and table.check_sources and not isinstance(write, tree.Delete):
@@ -108,12 +112,12 @@ def _causes_in(write: tree.Write, schema: Schema) -> Iterator[Cause]:
                 yield _cause("from", target)
             if table and _moves_unique_values(write, table) and not _compares_key(write, table):
                 yield _cause("steps", target)
-    if _has_limit_without_order([write, *nodes]):
-        yield _cause("limit", target)
+    if None in find_ties(write, schema):
+        yield _cause("ties", target)
     yield from _of_rowids({name.folded for name in names}, schema)
 
 
-# Clocks in the schema
+# Clocks and ties in the schema
 
 
 def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]:
@@ -121,6 +125,8 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
         uses_default = any(_uses_default(write, schema) for write in writes_of(trigger))
         if uses_default or trigger.sources & _VARIES:
             yield _cause("trigger", trigger.name)
+        if schema.keep(find_ties, trigger.definition, schema):
+            yield _cause("stored ties", "trigger", trigger.name)
         if schema.views:
             yield from _of_views(_tables_read(trigger.definition), schema)
 
@@ -142,6 +148,8 @@ def _of_views(names: Iterable[tree.Name], schema: Schema) -> Iterator[Cause]:
     for view in reachable(views(names), lambda view: views(_tables_read(view.definition))):
         if view.sources & _VARIES:
             yield _cause("view", view.name)
+        if schema.keep(find_ties, view.definition, schema):
+            yield _cause("stored ties", "view", view.name)
 
 
 def _tables_read(definition: tree.Node) -> list[tree.Name]:
@@ -165,21 +173,10 @@ def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:
 
 def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
     """Return whether the order of a query's rows has an effect, and is not given."""
-    if insert.query is None or insert.query.order or has_one_row(insert):
-        return False
-    key = table.rowid_column if table else None
-    makes_keys = key and insert.columns and fold(key.name) not in insert.columns.folded
-    return bool(makes_keys or insert.upserts or insert.resolution in ("IGNORE", "REPLACE"))
-
-
-def _has_limit_without_order(nodes: Sequence[tree.Node]) -> bool:
-    """Return whether a LIMIT chooses among rows without an order. In EXISTS no order matters."""
-    tested = {node.subquery.query for node in nodes if isinstance(node, tree.Exists)}
-    return any(
-        node.limit and not node.order and node not in tested
-        for node in nodes
-        if isinstance(node, (tree.Query, tree.Update, tree.Delete))
-    )
+    query = insert.query
+    if query is None or query.order or has_limit(query) or has_one_row(insert):
+        return False  # if rows can tie, `find_ties` tells
+    return depends_on_order(insert, table)
 
 
 def _moves_unique_values(update: tree.Update, table: Table) -> bool:

@@ -85,15 +85,16 @@ def causes(sql: str) -> list[tuple[str, ...]]:
             [("order", "t")],
         ),
         ("UPDATE t SET a = u.a FROM keyless AS u WHERE u.b = t.b", [("from", "t")]),
-        ("DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5)", [("limit", "t")]),
+        ("DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5)", []),  # it gets an order
+        ("DELETE FROM t WHERE id IN (SELECT DISTINCT a FROM t LIMIT 5)", [("ties", "t")]),
         ("DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT 5)", []),
         (
-            "DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5) ORDER BY a LIMIT 1",
-            [("limit", "t")],
+            "DELETE FROM t WHERE id IN (SELECT DISTINCT a FROM t LIMIT 5) ORDER BY a LIMIT 1",
+            [("ties", "t")],
         ),
         ("DELETE FROM t WHERE EXISTS (SELECT 1 FROM keyless WHERE b = t.b LIMIT 1)", []),
         ("UPDATE t SET a = 1 ORDER BY id LIMIT 1", []),
-        ("INSERT INTO keyless SELECT a, b FROM t LIMIT 5", [("limit", "keyless")]),
+        ("INSERT INTO keyless SELECT a, b FROM t LIMIT 5", []),
         # Rows that are in each other's way.
         ("UPDATE t SET id = id + 1", [("steps", "t")]),
         ("UPDATE t SET id = id + 1 WHERE a = 3", [("steps", "t")]),

@@ -1,0 +1,182 @@
+"""A write that takes the first rows of a query gets a key in its order, or a warning."""
+
+from __future__ import annotations
+
+import apsw
+import pytest
+
+from pyrqlite._plan.determinism.constants import plan_constants
+from pyrqlite._sql.statement import parse
+from tests.unit.sql.sqlite_oracle import schema_of
+
+DATABASE = apsw.Connection(":memory:")
+DATABASE.execute("""
+CREATE TABLE sink(id INTEGER PRIMARY KEY, a, b);
+CREATE TABLE job(id INTEGER PRIMARY KEY, queue INT, p INT, code TEXT UNIQUE, name TEXT NOT NULL UNIQUE);
+CREATE TABLE queue(id INTEGER PRIMARY KEY, p INT, title TEXT COLLATE NOCASE);
+CREATE TABLE uuid(id TEXT NOT NULL PRIMARY KEY, p);
+CREATE TABLE lax(id TEXT PRIMARY KEY, p);
+CREATE TABLE pair(a, b, p, PRIMARY KEY (a, b)) WITHOUT ROWID;
+CREATE TABLE keyless(a, p);
+CREATE TABLE hidden(rowid, oid, _rowid_, p);
+CREATE VIRTUAL TABLE search USING fts5(body);
+CREATE VIEW jobs AS SELECT * FROM job;
+CREATE VIEW next AS SELECT id FROM job ORDER BY p LIMIT 1;
+CREATE TABLE tied(a);
+CREATE TRIGGER takes AFTER INSERT ON tied BEGIN UPDATE sink SET a = (SELECT id FROM job ORDER BY p); END;
+CREATE TRIGGER finds AFTER DELETE ON tied BEGIN UPDATE sink SET a = (SELECT p FROM job WHERE id = old.a); END;
+
+CREATE TABLE task(id INTEGER PRIMARY KEY, state, p, due, owner, doc);
+CREATE INDEX by_state ON task(state, p DESC, due);
+CREATE INDEX by_due ON task(due);
+CREATE INDEX unowned ON task(p) WHERE owner IS NULL;
+CREATE INDEX by_doc ON task(abs(doc));
+CREATE TABLE clustered(a, b, p, PRIMARY KEY (a, b DESC)) WITHOUT ROWID;
+CREATE INDEX by_p ON clustered(p);
+WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s LIMIT 60)
+INSERT INTO task SELECT i, i % 2, i % 3, i * 7 % 5, NULL, i % 4 FROM s;
+INSERT INTO clustered SELECT state, id, p FROM task;
+INSERT INTO sink VALUES (1, 0, 0);
+""")
+SCHEMA = schema_of(DATABASE)
+SET = "UPDATE sink SET a = ({})"
+
+
+def planned(sql: str) -> tuple[str, list[tuple[str, ...]]]:
+    """Return the text that is sent, without quotes, and the causes of warnings."""
+    constants = plan_constants(parse(sql), SCHEMA)
+    DATABASE.execute(f"EXPLAIN {constants.statement.text}", [0] * sql.count("?")).fetchall()
+    return constants.statement.text.replace('"', ""), [cause.key for cause in constants.causes]
+
+
+def check(marked: str) -> None:
+    """The driver adds what is in brackets, and does not warn."""
+    parts = marked.replace("]", "[").split("[")
+    assert planned("".join(parts[::2])) == ("".join(parts), [])
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id FROM job ORDER BY p[, job.id] LIMIT 1",
+        "SELECT id FROM job j ORDER BY p DESC NULLS LAST[, j.id] LIMIT ? OFFSET ?",
+        "SELECT id FROM job [ORDER BY job.id ]LIMIT 1",
+        "SELECT id FROM job WHERE p = sink.b[ ORDER BY job.id]",
+        "SELECT id FROM job WHERE id = p[ ORDER BY job.id]",
+        "SELECT id FROM job WHERE id = 1 OR id = 2[ ORDER BY job.id]",
+        "SELECT id FROM job ORDER BY code[, job.id]",
+        "SELECT id FROM job WHERE code IS ?[ ORDER BY job.id]",
+        "SELECT id FROM job WHERE name = ? COLLATE NOCASE[ ORDER BY job.id]",
+        "SELECT id FROM job WHERE name = sink.id[ ORDER BY job.id]",
+        "SELECT id FROM job ORDER BY name COLLATE NOCASE[, job.id]",
+        "SELECT p + queue AS id FROM job ORDER BY id COLLATE NOCASE[, job.id]",
+        "SELECT title FROM queue ORDER BY 1[, queue.id]",
+        "SELECT max(p, queue) FROM job[ ORDER BY job.id]",
+        "SELECT sum(p) OVER (ORDER BY id) FROM job[ ORDER BY job.id]",
+        "SELECT id FROM uuid ORDER BY p[, uuid.id]",
+        "SELECT id FROM lax ORDER BY p[, lax.id, lax.rowid]",
+        "SELECT b FROM pair WHERE a = 1 ORDER BY p[, pair.b]",
+        "SELECT a FROM keyless ORDER BY p[, keyless.rowid]",
+        "SELECT j.id FROM queue q JOIN job j ON q.id = j.queue ORDER BY q.p[, j.id]",
+        "SELECT j.id FROM queue q LEFT JOIN job j ON q.id = 1 ORDER BY q.p[, q.id, j.id]",
+        "SELECT id FROM (SELECT id FROM job ORDER BY p[, job.id] LIMIT 1)",
+        # At most one row, or a total order.
+        "SELECT p FROM job WHERE id = sink.b",
+        "SELECT p FROM job WHERE code = ? LIMIT 21",
+        "SELECT p FROM job WHERE id = (SELECT max(id) FROM job)",
+        "SELECT p FROM pair WHERE (a, b) = (1, 2)",
+        "SELECT id FROM job WHERE code IS NOT NULL ORDER BY code",
+        "SELECT p FROM job ORDER BY p, rowid DESC",
+        "SELECT q.p FROM job j LEFT JOIN queue q ON q.id = j.queue WHERE j.name = ?",
+        "SELECT queue.p FROM job JOIN queue USING (id) WHERE job.id = 1",
+        "SELECT coalesce(max(p), 0) + 1 FROM jobs",
+        "SELECT count(*) FROM job WHERE queue = sink.id GROUP BY queue",
+        "SELECT queue FROM job GROUP BY 1 ORDER BY count(*), queue LIMIT 1",
+        "SELECT DISTINCT id FROM job ORDER BY p, id",
+        "SELECT p FROM jobs WHERE code = ?",
+        "SELECT id FROM jobs ORDER BY p, id",
+        "SELECT 1 FROM jobs LIMIT 1",
+        "SELECT p FROM job UNION ALL SELECT p FROM queue ORDER BY 1",
+        "SELECT body FROM search WHERE rowid = 1",
+        "SELECT value FROM json_each(?) WHERE key = 0",
+        "SELECT EXISTS (SELECT id FROM jobs LIMIT 1)",
+        "SELECT 1 UNION ALL SELECT 2",
+    ],
+)
+def test_first_row_of_a_subquery(query: str) -> None:
+    check(SET.format(query))
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "DELETE FROM job WHERE id IN (SELECT id FROM job ORDER BY p[, job.id] LIMIT 5)",
+        "DELETE FROM job WHERE id IN (SELECT id FROM job ORDER BY p[, job.id] LIMIT -1 OFFSET 5)",
+        "DELETE FROM job WHERE id IN (SELECT id FROM job ORDER BY p) RETURNING (SELECT id FROM queue)",
+        "UPDATE sink SET (a, b) = (SELECT p, queue FROM job ORDER BY p[, job.id])",
+        "WITH n AS (SELECT id FROM job ORDER BY p[, job.id] LIMIT 1) DELETE FROM job WHERE id = (SELECT id FROM n)",
+        "INSERT INTO keyless SELECT id, p FROM job ORDER BY p[, job.id] LIMIT 3",
+        "INSERT INTO keyless SELECT id, p FROM job ORDER BY p",
+        "INSERT INTO sink(a) SELECT id FROM job ORDER BY p[, job.id]",
+        "INSERT INTO sink(a) SELECT id FROM job [ORDER BY job.id ]LIMIT 3",
+        "INSERT INTO sink(a) VALUES ((SELECT id FROM job WHERE p = ?[ ORDER BY job.id]))",
+        "CREATE TABLE copy AS SELECT id FROM job ORDER BY p[, job.id] LIMIT 3",
+        "SELECT id FROM job ORDER BY p LIMIT 1",
+        "DELETE FROM tied",
+    ],
+)
+def test_forms_of_writes(sql: str) -> None:
+    check(sql)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id FROM jobs ORDER BY p LIMIT 1",
+        "SELECT id FROM jobs ORDER BY code",
+        "WITH job AS (SELECT 1 AS id, p FROM queue) SELECT p FROM job ORDER BY id",
+        "SELECT id FROM job UNION SELECT id FROM queue LIMIT 1",
+        "SELECT DISTINCT queue FROM job ORDER BY p, id",
+        "SELECT DISTINCT title FROM queue ORDER BY title",
+        "SELECT queue FROM job GROUP BY queue ORDER BY count(*)",
+        "SELECT rowid FROM search ORDER BY rank",
+        "SELECT oid FROM hidden ORDER BY p",
+    ],
+)
+def test_warning_where_no_key_can_be_added(query: str) -> None:
+    assert planned(SET.format(query)) == (SET.format(query), [("ties", "sink")])
+
+
+def test_warning_for_triggers_and_views() -> None:
+    assert planned("INSERT INTO tied VALUES (1)")[1] == [("stored ties", "trigger", "takes")]
+    assert planned("DELETE FROM job WHERE id IN next")[1] == [("stored ties", "view", "next")]
+
+
+def test_new_table_keeps_the_names_of_its_columns() -> None:
+    text, _ = planned("CREATE TABLE copy AS SELECT (SELECT p FROM job)")
+    assert text.endswith("ORDER BY job.id) AS (SELECT p FROM job)")
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id FROM task ORDER BY due",
+        "SELECT id FROM task ORDER BY due DESC",
+        "SELECT id FROM task WHERE state = 1 ORDER BY p",
+        "SELECT id FROM task WHERE state = 1 ORDER BY p DESC",
+        "SELECT id FROM task WHERE state = 1 ORDER BY p, due DESC",
+        "SELECT id FROM task WHERE owner IS NULL ORDER BY p DESC",
+        "SELECT id FROM task ORDER BY abs(doc) DESC",
+        "SELECT id FROM task WHERE state = 1",
+        "SELECT id FROM task WHERE due > 2",
+        "SELECT b FROM clustered ORDER BY p",
+        "SELECT b FROM clustered ORDER BY p DESC",
+    ],
+)
+def test_index_still_serves_and_gives_the_same_rows(query: str) -> None:
+    query += " LIMIT 7"
+    text, _ = planned(SET.format(query))
+    changed = text.removeprefix("UPDATE sink SET a = (").removesuffix(")")
+    assert changed != query
+    assert DATABASE.execute(changed).fetchall() == DATABASE.execute(query).fetchall()
+    assert "TEMP B-TREE" not in str(DATABASE.execute(f"EXPLAIN QUERY PLAN {changed}").fetchall())
