@@ -43,6 +43,7 @@ class Step(NamedTuple):
     keys: NewKeys | None = None
     asks_rowid: bool = False  # not always: the question may change what the commit checks
     rereads: str = ""  # an UPDATE by key, if this step reads the row of it
+    pause: float = 0  # the seconds that pass before it, on the fake clock
 
     @property
     def is_read(self) -> bool:
@@ -82,7 +83,6 @@ class Program(NamedTuple):
     asyncio: bool = False
     exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
-    is_slow: bool = False  # as if much time passed before each commit
 
     def source(self, server: str) -> str:
         """Return a Python file that runs the program, and fails if there is a difference."""

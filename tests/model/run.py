@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import math
 import warnings
 from collections import Counter
 from collections.abc import Sequence
@@ -13,6 +12,7 @@ from unittest import mock
 
 import pyrqlite
 from pyrqlite._engine.database import forget_clusters
+from tests.fake_clock import FakeClock
 from tests.model.client import Client
 from tests.model.model import Model
 from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
@@ -28,11 +28,13 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
         warnings.simplefilter("error", pyrqlite.RowcountWarning)
         # Each program stands for a new process, which does not know the schema of the program before.
         forget_clusters()
-        # A slow commit repeats its reads, so the load of the machine would hide faults.
-        unchecked = "pyrqlite._engine.transaction.commit._MAX_UNCHECKED_SECONDS"
-        stack.enter_context(mock.patch(unchecked, 0 if program.is_slow else math.inf))
+        # The program says which transactions are old, and not the load of the machine.
+        # Waits stay real, so that the lock keeper does its rounds.
+        clock = FakeClock()
+        stack.enter_context(mock.patch("pyrqlite._clock.now", clock.now))
         run = Run(program, urls, counts, stack)
         for step in program.steps:
+            clock.advance(step.pause)
             run.take(step)
         run.compare_nodes()
 

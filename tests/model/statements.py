@@ -15,7 +15,7 @@ from tests.model.program import NewKeys, Step
 from tests.model.schemas import Schema, additions, literal
 
 VALUES: dict[str, list[Any]] = {
-    "name": [*"abcdefghijkl", "a", "b", "A", "B", "a ", "é'", "1", 1, None],
+    "name": [*"abcdefghijkl", "a", "b", "A", "B", "a ", "é'", "a\ufffd", "1", 1, None],
     "n": [*range(8), *range(5), *range(5), -1, 9, "2", 3.0, 1.5, None],
     "state": ["new", "new", "paid", "done"],
     "data": ['{"a":1}', '{"a":2}', '{"a":1}', "{}", "[]", None],

@@ -1,0 +1,45 @@
+"""The checker runs the driver with the settings that users have."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pyrqlite._engine.transaction.commit import Commit
+from tests.model.histories import random_program
+from tests.model.program import Program, Step
+from tests.model.search import Checker
+
+
+@pytest.mark.parametrize(("pause", "looks"), [(0.0, False), (0.05, True)])
+def test_pauses_decide_on_the_last_look(
+    checker: Checker, monkeypatch: pytest.MonkeyPatch, pause: float, looks: bool
+) -> None:
+    repeated: list[Any] = []
+    find = Commit._unversioned_reads
+
+    def spy(commit: Commit) -> list[Any]:
+        repeated.extend(found := find(commit))
+        return found
+
+    monkeypatch.setattr(Commit, "_unversioned_reads", spy)
+    setup = (
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, n INT)",
+        "INSERT INTO t VALUES (1, 'a\ufffd', 0)",
+    )
+    steps = (
+        Step(0, "execute", "SELECT * FROM t WHERE id = 1"),
+        Step(0, "execute", "UPDATE t SET n = 1 WHERE id = 1"),
+        Step(0, "commit", pause=pause),
+    )
+    assert checker.difference(Program(setup, steps, ("serializable",))) is None
+    assert bool(repeated) == looks
+
+
+def test_seed_gives_the_pauses() -> None:
+    programs = [random_program(seed) for seed in range(8)]
+    assert programs == [random_program(seed) for seed in range(8)]
+    commits = [step for each in programs for step in each.steps if step.call == "commit"]
+    assert {0.0, 0.05} <= {step.pause for step in commits}
+    assert any("\ufffd" in repr(each) for each in programs)
