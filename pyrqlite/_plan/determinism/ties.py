@@ -147,7 +147,7 @@ def has_limit(query: tree.Query) -> bool:
 
 
 def _can_tie(rows: Rows) -> bool:
-    if not any(core.has(tree.From) for core in rows.query.cores):
+    if not any(map(rows.scope.reads_stored_rows, rows.query.cores)):
         return False
     if rows.is_unique(rows.order) or rows.shows_only(rows.order):
         return False

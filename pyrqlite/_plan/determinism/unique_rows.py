@@ -33,12 +33,27 @@ class Scope(NamedTuple):
 
     def with_tables(self, clause: tree.With | None) -> Scope:
         """Return the scope after a WITH clause."""
-        scope = self
-        for table in clause.tables if clause else ():
-            name = table.name.folded
-            inside = scope._replace(common={**scope.common, name: None})
-            scope = scope._replace(common={**scope.common, name: (table, inside)})
+        if clause is None:
+            return self
+        scope = self._replace(common=(common := dict(self.common)))
+        common.update((table.name.folded, (table, scope)) for table in clause.tables)
         return scope
+
+    def inside(self, name: str, defined: Scope) -> Scope:
+        """Return the scope in the definition of a common table or view. It ends any recursion."""
+        entered = {each: None for each, found in self.common.items() if found is None}
+        return defined._replace(common={**defined.common, **entered, name: None})
+
+    def reads_stored_rows(self, node: tree.Node) -> bool:
+        """Return whether a node may read a table or a view. If not, no statistics change its plan."""
+        for table in node.walk(tree.Table):
+            name = table.name.folded
+            if name in self.schema.tables or name in self.schema.views:
+                return True
+            found = self.common.get(name)
+            if found and self.inside(name, found[1]).reads_stored_rows(found[0]):
+                return True
+        return False
 
 
 @dataclass(eq=False)
@@ -87,7 +102,7 @@ class Cell(NamedTuple):
     def definition(self) -> tree.Expression | None:
         """The expression of a column of a view, common table or subquery."""
         rows, names = self.relation.rows, self.relation.columns
-        results = rows and rows.results
+        results = rows.results if rows else None
         if results is None or names is None or len(names) != len(results):
             return None
         return results[names.index(self.name)][1]
@@ -389,12 +404,13 @@ def _relation(source: tree.Source, scope: Scope) -> Relation:
     if written.schema is None and name in scope.common:
         if (found := scope.common[name]) is None:
             return Relation(alias)
-        return _derived(alias, found[0].subquery.query, found[0].columns, found[1])
+        return _derived(
+            alias, found[0].subquery.query, found[0].columns, scope.inside(name, found[1])
+        )
     if view := scope.schema.views.get(name):
         if isinstance(view.definition, tree.Unknown) or scope.common.get(name, ()) is None:
             return Relation(alias)
-        inside = {each: None for each, found in scope.common.items() if found is None}
-        scope = Scope(scope.schema, {**inside, name: None})
+        scope = scope.inside(name, Scope(scope.schema, {}))
         return _derived(alias, view.definition.query, view.definition.columns, scope)
     table = scope.schema.tables.get(name)
     if table is None:  # a function such as json_each, a table of SQLite, or a mistake
@@ -405,8 +421,8 @@ def _relation(source: tree.Source, scope: Scope) -> Relation:
 
 def _derived(alias: str, query: tree.Query, names: tree.NameList | None, scope: Scope) -> Relation:
     rows = Rows(query, scope)
-    columns = names.folded if names else rows.results and [name for name, _ in rows.results]
-    return Relation(alias, None, rows, columns, has_one_order=not query.has(tree.From))
+    columns = names.folded if names else tuple(name for name, _ in rows.results or ()) or None
+    return Relation(alias, None, rows, columns, has_one_order=not scope.reads_stored_rows(query))
 
 
 def _has_key(relation: Relation, known: Known) -> bool:

@@ -101,6 +101,7 @@ def check(marked: str) -> None:
         "SELECT value FROM json_each(?) WHERE key = 0",
         "SELECT EXISTS (SELECT id FROM jobs LIMIT 1)",
         "SELECT 1 UNION ALL SELECT 2",
+        "WITH s(i) AS (SELECT b UNION ALL SELECT i + 1 FROM s LIMIT 9) SELECT i FROM s WHERE i > 3",
     ],
 )
 def test_first_row_of_a_subquery(query: str) -> None:
@@ -134,6 +135,7 @@ def test_forms_of_writes(sql: str) -> None:
     [
         "SELECT id FROM jobs ORDER BY p LIMIT 1",
         "SELECT id FROM jobs ORDER BY code",
+        "WITH a AS (SELECT * FROM b), b AS (SELECT p FROM job) SELECT p FROM (SELECT p FROM a)",
         "WITH job AS (SELECT 1 AS id, p FROM queue) SELECT p FROM job ORDER BY id",
         "SELECT id FROM job UNION SELECT id FROM queue LIMIT 1",
         "SELECT DISTINCT queue FROM job ORDER BY p, id",
