@@ -67,7 +67,9 @@ ATTACKS = {
     "claim a job": program(
         JOBS,
         "UPDATE job SET state = 'mine' "
-        "WHERE id = (SELECT id FROM job WHERE state = 'new' AND rank = 7 LIMIT 1) RETURNING id",
+        # The driver adds no key to a query of a subquery, so the statistics choose the row.
+        "WHERE id = (SELECT id FROM (SELECT id FROM job WHERE state = 'new' AND rank = 7) LIMIT 1) "
+        "RETURNING id",
     ),
     "large table": program(
         LARGE + "CREATE UNIQUE INDEX l ON t (lower(a))",
