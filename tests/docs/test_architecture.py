@@ -25,4 +25,4 @@ def test_functions_are_in_their_files(row: str) -> None:
     _, _, files, functions, _ = row.split("|")
     code = "".join((DRIVER / name).read_text() for name in re.findall(r"`(.+?)`", files))
     for name in re.findall(r"`(?:\w+\.)?(\w+)`", functions):
-        assert f"def {name}(" in code
+        assert re.search(rf"\b(def|class) {name}\b", code), name

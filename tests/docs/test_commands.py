@@ -72,12 +72,14 @@ OTHER_BLOCKS = [
     ("local-reads.md", "yaml", "not run: needs Docker"),
     ("local-reads.md", "yaml", "not run: needs Kubernetes"),
     ("logs-and-traces.md", "text", "not run: an example of a log"),
+    ("replicas.md", "sql", "not run: a statement before and after the driver changes it"),
     ("replicas.md", "text", "not run: an example of a report"),
     ("replicas.md", "text", "not run: one line of a report"),
     ("sqlite3.md", "py", "tests/compat/test_redirect.py"),
     ("three-nodes.md", "ini", "test_cluster_pages.py"),
     ("three-nodes.md", "text", "not run: an example of output"),
     ("tls-and-users.md", "json", "test_cluster_pages.py"),
+    ("tls-and-users.md", "py", "not run: needs a file with a secret"),
 ]
 
 

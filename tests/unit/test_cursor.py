@@ -42,7 +42,7 @@ def transport() -> LocalTransport:
 
 @pytest.fixture
 def connection(transport: LocalTransport, world: World) -> Iterator[Connection]:
-    made = world.connect(host="h", autocommit=True, retry=attempts(1))
+    made = world.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
     replace_transport(made, lambda inner: transport)
     yield made
     made.close()
@@ -222,7 +222,9 @@ class TestOptions:
     def test_of_the_call_go_before_the_cursors_before_the_connections(
         self, transport: LocalTransport
     ) -> None:
-        connection = pyrqlite.connect(host="h", level="strong", autocommit=True, retry=attempts(1))
+        connection = pyrqlite.connect(
+            host="192.0.2.1", level="strong", autocommit=True, retry=attempts(1)
+        )
         replace_transport(connection, lambda inner: transport)
         connection.execute("SELECT 1")
         assert all("&level=strong" in target for target in self.targets(transport))

@@ -28,7 +28,9 @@ def test_the_plugins_import_only_themselves() -> None:
         f"import sys, pytest; before = {{*sys.modules}}; import {', '.join(plugins)};"
         "print(*sys.modules.keys() - before)"
     )
-    assert set(loaded) == plugins | {plugin.partition(".")[0] for plugin in plugins}
+    packages = {plugin.partition(".")[0] for plugin in plugins}
+    # It keeps a fork out of the lazy imports, so it cannot be one of them.
+    assert set(loaded) == plugins | packages | {"pyrqlite._forks"}
 
 
 def test_lazy_names_are_those_that_type_checkers_see() -> None:
@@ -36,7 +38,7 @@ def test_lazy_names_are_those_that_type_checkers_see() -> None:
         if isinstance(node, ast.ImportFrom) and node.module:
             module = import_module(node.module)
             for alias in node.names:
-                assert getattr(pyrqlite, alias.name) is getattr(module, alias.name)
+                assert getattr(pyrqlite, alias.asname or alias.name) is getattr(module, alias.name)
 
 
 def test_the_package_looks_complete_before_its_first_use() -> None:

@@ -144,7 +144,7 @@ class TestAdapt:
         """As in sqlite3, where an adapter for a basic type switches its short cut off."""
         pyrqlite.register_adapter(kind, lambda value: "adapted")
         local = LocalNode()
-        connection = pyrqlite.connect(host="h", autocommit=True, retry=attempts(1))
+        connection = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
         connection.session.cluster.transport = LocalTransport(local)
         try:
             assert connection.execute("SELECT ?", (kind(),)).fetchone() == ("adapted",)
@@ -246,7 +246,9 @@ class TestConverters:
             "CREATE TABLE t (id INTEGER, p point, d date)",
             "INSERT INTO t VALUES (1, '1;2', '2024-01-02'), (2, NULL, NULL), (3, x'313b32', '2024-01-03')",
         )
-        connection = pyrqlite.connect(host="h", detect_types=3, autocommit=True, retry=attempts(1))
+        connection = pyrqlite.connect(
+            host="192.0.2.1", detect_types=3, autocommit=True, retry=attempts(1)
+        )
         connection.session.cluster.transport = LocalTransport(local)
         try:
             for _ in range(3):

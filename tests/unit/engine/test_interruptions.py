@@ -98,7 +98,7 @@ class Stopping:
 
 
 def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
-    made = pyrqlite.connect(host="h", autocommit=True, retry=attempts(1), **options)
+    made = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1), **options)
     made.session.cluster.transport = transport
     return made
 
@@ -108,7 +108,7 @@ def test_interrupted_write_is_told_of_once() -> None:
     with pytest.raises(KeyboardInterrupt):
         made.execute("DELETE FROM t")
     made.session.cluster.transport = Stopping("/nowhere")
-    made.rollback()
+    made.forget_transaction()  # as the end of a block does; rollback() would forget the write
     with pytest.raises(OutcomeUnknownError, match="was interrupted") as caught:
         made.execute("DELETE FROM t")
     assert not caught.value.applied

@@ -11,6 +11,8 @@ from pyrqlite._engine.session import Session, send_query, send_repeatable
 from pyrqlite._engine.transaction import versions
 from tests.unit.nodes import Nodes, Reply, failed_request, no_leader, results, session
 
+pytestmark = pytest.mark.usefixtures("fake_clock")
+
 PLAIN, CHECKED, LINEARIZABLE = ("weak", 1), ("weak", 2), ("linearizable", 2)
 
 

@@ -505,7 +505,7 @@ class Sandbox:
                 self._loaded[identity] = None
                 if not is_whole:  # a whole table covers all keys
                     # Plain tuples: the garbage collector would visit named ones again and again.
-                    self._held.update(dict.fromkeys(map(tuple, layout.covers_of(row))))
+                    self._held.update({(*cover,): None for cover in layout.covers_of(row)})
                 new.append(tuple(row))
         if not new:
             return
