@@ -108,7 +108,6 @@ def test_interrupted_write_is_told_of_once() -> None:
     with pytest.raises(KeyboardInterrupt):
         made.execute("DELETE FROM t")
     made.session.cluster.transport = Stopping("/nowhere")
-    made.forget_transaction()  # as the end of a block does; rollback() would forget the write
     with pytest.raises(OutcomeUnknownError, match="was interrupted") as caught:
         made.execute("DELETE FROM t")
     assert not caught.value.applied
