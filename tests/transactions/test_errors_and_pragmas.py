@@ -83,6 +83,7 @@ def test_a_check_of_foreign_keys_is_validated(
         check_beside("INSERT INTO child VALUES (99)")
 
 
+@pytest.mark.usefixtures("fake_clock")
 def test_a_check_of_one_table_ignores_the_others(one: Connection, other: Connection) -> None:
     other.executescript("CREATE TABLE child (t REFERENCES t); CREATE TABLE cousin (t REFERENCES t)")
     one.execute("PRAGMA foreign_key_check(child)")

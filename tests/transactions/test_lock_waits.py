@@ -59,6 +59,7 @@ def count_tickets(connection: Connection) -> int:
     return len(connection.execute(f"SELECT * FROM {QUEUE}").fetchall())
 
 
+@pytest.mark.usefixtures("fake_clock")
 def test_a_waiter_of_another_process_backs_off(
     one: Connection, other: Connection, server: RunningServer, sleeps: Sleeps
 ) -> None:
