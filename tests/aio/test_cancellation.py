@@ -237,6 +237,7 @@ def test_cancelled_block_is_rolled_back(url: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("fake_clock")
 def test_unknown_outcome_is_told_by_a_commit_too(url: str) -> None:
     async def main() -> None:
         connection = await aio.connect(url)

@@ -42,6 +42,7 @@ def filled(engine: Engine) -> Engine:
 
 
 class TestKeysOfManyRows:
+    @pytest.mark.usefixtures("fake_clock")
     def test_largest_key_is_in_use(self, filled: Engine) -> None:
         for level in ("AUTOCOMMIT", "SERIALIZABLE"):
             with Session(filled.execution_options(isolation_level=level)) as session:
