@@ -176,6 +176,9 @@ class FakeCluster:
         """Have all connections lead to this cluster."""
         with (
             patch("pyrqlite._transport.threads.Urllib3Transport", lambda wire: self),
+            patch(
+                "pyrqlite._cluster.cluster.has_name", lambda node: False
+            ),  # no resolver knows them
             patch("pyrqlite.connection.run", partial(run, sleep=self.sleep)),
             patch("time.sleep", self.sleep),
         ):
