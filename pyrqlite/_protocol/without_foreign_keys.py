@@ -35,8 +35,11 @@ _END = (
 # Items for before and after SQL that changes the setting itself. See `is_expected`.
 NOTE_SETTING = _OFF[0]
 RESTORE_SETTING = (_OFF[1], *_END[1:])
-# Each item needs the savepoint that the one before has set as its last step. So nothing runs after an error.
-_IF_OK, _OK = "RELEASE _pyrqlite_ok", "SAVEPOINT _pyrqlite_ok"
+# Each item needs a flag that the one before has set as its last step. So nothing runs after an error. The flag is a
+# setting that means nothing without foreign keys, and ends with the transaction. A savepoint cannot serve: FTS5
+# then writes its index, and the count of that replaces the count of the write.
+_OK, _NOT_OK = "PRAGMA defer_foreign_keys = ON", "PRAGMA defer_foreign_keys = OFF"
+_IF_OK = f"; {_FAIL} FROM pragma_defer_foreign_keys WHERE NOT defer_foreign_keys; {_NOT_OK}"
 # A path without $ is an error, whose message has the path.
 _FAIL_FOR_ROW = (
     "SELECT json_extract('{}', "
@@ -79,7 +82,7 @@ def raise_violation(text: str) -> None:
 
 def write_request(items: Sequence[Item]) -> list[Item]:
     """Return the request that applies all statements or none. They return no rows."""
-    begin = f"BEGIN IMMEDIATE; {_ASSERT_OFF}; {_OK}"
+    begin = f"; {_NOT_OK}; BEGIN IMMEDIATE; {_ASSERT_OFF}; {_OK}"
     return [*_OFF, begin, *map(_chained, items), f"{_IF_OK}; COMMIT", *_END]
 
 

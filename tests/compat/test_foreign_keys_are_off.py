@@ -103,6 +103,16 @@ def test_writes_in_transactions(
     compare(enforcing, ["BEGIN", *WRITES, "SELECT * FROM entry", "COMMIT"])
 
 
+def test_a_full_text_index_changes_no_count(enforcing: str) -> None:
+    index = """
+        DROP TABLE IF EXISTS words; CREATE VIRTUAL TABLE words USING fts5(feed);
+        CREATE TRIGGER search AFTER UPDATE ON entry BEGIN INSERT INTO words VALUES (new.feed); END;
+    """
+    move = "UPDATE entry SET feed = feed || '!' WHERE id < 4"
+    many = ("UPDATE entry SET feed = ? WHERE id < ?", [("x", 3), ("y", 5)])
+    compare(enforcing, [index, move, many, "BEGIN", move, "COMMIT", "DROP TABLE words"])
+
+
 def test_writes_in_scripts(enforcing: str) -> None:
     compare(enforcing, [f"{write};" for write in WRITES if isinstance(write, str)])
 
