@@ -31,6 +31,8 @@ class Target(NamedTuple):
 
 # The status of a node; for a user without the permission `status`, the `host:port` of its leader.
 Evidence = NodeStatus | str
+# The node refuses our password. It counts as one of another cluster: else we would go on writing to the old one.
+_REFUSED = ""
 
 
 class Verdict(enum.Enum):
@@ -57,7 +59,7 @@ class Identity:
     def add(self, evidence: Evidence) -> None:
         """Note what a node of this cluster has said."""
         if isinstance(evidence, str):
-            self._leaders.add(evidence)
+            self._leaders |= {evidence} - {_REFUSED}
         elif evidence.members:
             self._statuses[evidence.id] = evidence
 
@@ -99,7 +101,11 @@ def ask(targets: Collection[Target]) -> Flow[dict[Target, Evidence]]:
             denied.append(target)
     if denied:
         for target, (_, outcome, _) in (yield from _send_to_all(denied, LEADER_READ)).items():
-            if isinstance(outcome, Response) and (leader := _leader_in(outcome)):
+            if not isinstance(outcome, Response):
+                continue
+            if outcome.status == 401:
+                found[target] = _REFUSED
+            elif leader := _leader_in(outcome):
                 found[target] = leader
     return found
 

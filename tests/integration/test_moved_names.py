@@ -244,3 +244,26 @@ def test_a_name_moves_after_its_only_known_node_is_gone(
         connection.execute(INSERT, [3])
         connection.commit()
     assert sales(green) == [3]
+
+
+@pytest.mark.cluster
+def test_the_new_cluster_has_another_password(dns: Dns, cluster_factory: ClusterFactory) -> None:
+    old, new = (
+        cluster_factory(1, NodeOptions(users=(User("admin", each, ("all",)),))).leader().url
+        for each in ("old", "new")
+    )
+    create(old, user="admin", password="old")
+    create(new, user="admin", password="new")
+    secret = ["old"]
+    dns.point_to(old)
+    with closing(
+        pyrqlite.connect(URL, autocommit=True, user="admin", password=lambda: secret[0])
+    ) as connection:
+        connection.execute(INSERT, [1])
+        dns.point_to(new)
+        with pytest.raises(pyrqlite.AccessDeniedError):
+            connection.execute(INSERT, [2])
+        secret[0] = "new"
+        connection.execute(INSERT, [3])
+    assert sales(old, user="admin", password="old") == [1]
+    assert sales(new, user="admin", password="new") == [3]
