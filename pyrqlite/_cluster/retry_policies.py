@@ -54,13 +54,13 @@ def exactly_once_retry() -> tenacity.Retrying:
     )
 
 
-def conflict_retry() -> tenacity.Retrying:
-    """Return a policy of up to 20 attempts, with random pauses that grow to a second."""
+def conflict_retry(attempts: int = 20) -> tenacity.Retrying:
+    """Return a policy of up to so many attempts, with random pauses that grow to a second."""
     with fork_barrier():
         import tenacity
 
     return tenacity.Retrying(
-        stop=tenacity.stop_after_attempt(20),
+        stop=tenacity.stop_after_attempt(attempts),
         wait=tenacity.wait_random_exponential(multiplier=0.005, max=1),
         retry=tenacity.retry_if_exception_type(SerializationError),
         reraise=True,

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
 from pyrqlite._engine import database_name
@@ -40,6 +42,12 @@ from pyrqlite.errors import (
     ProgrammingError,
     SerializationError,
 )
+
+if TYPE_CHECKING:
+    import tenacity
+
+# After so many conflicts, a write with RETURNING is sent as it is. If that answer is lost, so are its rows.
+_RETURNING_ATTEMPTS = 3
 
 
 def execute(
@@ -151,13 +159,17 @@ def _dispatch(
     if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, [statement])):
         options = options.replace(has_keys_off=True)
     if session.options.exactly_once and statement.has_returning and not options.queue:
-        return (yield from _write_in_transaction(session, statement, rows, options))
+        # Other writers can defeat any transaction, but not a statement that is sent as it is.
+        with suppress(SerializationError):
+            policy = conflict_retry(_RETURNING_ATTEMPTS)
+            return (yield from _write_in_transaction(session, statement, rows, options, policy))
     if kind is StatementKind.WRITE:
         flow = resolve_violation(session, None, statement, write(session, statement, rows, options))
         try:
             return (yield from (flow if options.queue else in_turn(session, flow)))
         except KeysOffError:
-            return (yield from _write_in_transaction(session, statement, rows, options))
+            policy = conflict_retry()
+            return (yield from _write_in_transaction(session, statement, rows, options, policy))
     schema = None
     if kind is StatementKind.DEFINITION and may_choose_rows(statement):
         session.database.expire_schema()  # DDL asserts no definitions
@@ -216,13 +228,17 @@ def _execute_first(
 
 
 def _write_in_transaction(
-    session: Session, statement: Statement, rows: Rows, options: CallOptions
+    session: Session,
+    statement: Statement,
+    rows: Rows,
+    options: CallOptions,
+    policy: tenacity.Retrying,
 ) -> Flow[Outcome]:
     """Run a write with RETURNING in a transaction of its own, which returns the rows before it is committed.
 
     If the answer to the commit is lost, the rows are known.
     """
-    retries = Retries(conflict_retry())
+    retries = Retries(policy)
     while (yield from retries.next()):
         transaction = Transaction(session, Isolation.SERIALIZABLE)
         try:

@@ -49,7 +49,7 @@ from pyrqlite._protocol.without_foreign_keys import raise_violation
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import DatabaseError, NotSupportedError, ProgrammingError
+from pyrqlite.errors import DatabaseError, NotSupportedError, OutcomeUnknownError, ProgrammingError
 
 _MISSING = ("no such column", "has no column named", "no such table")
 
@@ -132,6 +132,8 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             raise_violation(results[-1].error or "")
             check_all(results)
             results = results[:-1]
+        if batch.returns_rows and session.options.exactly_once:
+            _check_rows_arrived(results[0].check())
         outcome = Outcome() if options.queue else batch.outcome(results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
@@ -144,6 +146,18 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     else:
         outcome.infer_rowid(counts)
     return outcome
+
+
+def _check_rows_arrived(result: Result) -> None:
+    """Raise OutcomeUnknownError if this result of a RETURNING has only the counts that were stored with its key."""
+    if result.columns is not None:
+        return
+    error = OutcomeUnknownError(
+        "the write was applied, but the answer with the rows of its RETURNING was lost: "
+        "do not repeat it, read them by a SELECT"
+    )
+    error.applied = True
+    raise error
 
 
 def change_database(session: Session, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
