@@ -264,7 +264,7 @@ class BaseConnection(Generic[R]):
         return session
 
     def _warn_of_loss(self, transaction: Transaction) -> None:
-        count = len(transaction.history.writes)
+        count = len(transaction.log.writes)
         if count and transaction.error is None:
             warn(
                 f"a connection was closed, and {count} writes that were not committed are lost: "
@@ -275,7 +275,7 @@ class BaseConnection(Generic[R]):
     def _leave_writes_to_parent(self) -> None:
         """Prevent that a forked process commits what its parent commits too."""
         transaction = self._transaction
-        if transaction is not None and transaction.history.writes:
+        if transaction is not None and transaction.log.writes:
             transaction.fail(
                 OperationalError(
                     "this transaction was open at the fork, and belongs to the parent process; this process has "

@@ -72,7 +72,7 @@ class Copies:
 def schema_of(session: Session, *, is_confirmed: bool = False) -> Flow[Schema]:
     """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
     transaction = session.transaction
-    if transaction is not None and transaction.is_open and transaction.history.changes_schema:
+    if transaction is not None and transaction.is_open and transaction.log.changes_schema:
         transaction.check_usable()
         return (yield from transaction.own_schema())
     if is_confirmed:

@@ -45,6 +45,8 @@ class SchemaCache:
         # A hash of the definitions and their version. Until `doubted_until` it is enough to compare that.
         self.digest = 0
         self.doubted_until = 0.0
+        # The versions that other nodes than the leader have shown since it was loaded.
+        self.other_versions: set[int] = set()
         # The same, or one that any node has shown since. It is only for reads at the level none.
         self.at_node: Schema | None = None
         self.at_node_until = 0.0
@@ -57,6 +59,7 @@ class SchemaCache:
         """Store a schema that was just loaded."""
         if self.schema is not None and self.schema is not schema:
             self.schema.drop_plans()
+            self.other_versions = set()
         self.schema, self.time = schema, time_of_versions
         self.expires_at = time.monotonic() + _SCHEMA_SECONDS
         self.put_at_node(schema)

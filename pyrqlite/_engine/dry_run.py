@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pyrqlite._engine.request import SqlRequest
 from pyrqlite._engine.send_write import lacks_version_table, retry_missing_table
 from pyrqlite._engine.session import Session, send_repeatable
 from pyrqlite._engine.transaction.versions import CLOCK, TAKE_LOCK, time_in
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.returning import PREAMBLE
 from pyrqlite._protocol import without_foreign_keys
-from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.endpoints import REQUEST, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, item
 from pyrqlite._sql.pragma import is_pragma
 from pyrqlite._transport.io import Flow
@@ -25,7 +26,7 @@ _KEEP_IN_MEMORY = "PRAGMA cache_spill = 16384"
 
 
 class DryRun(NamedTuple):
-    """The clock of the version table, and the results up to the first statement that failed."""
+    """The clock of the version table, and the results up to the statement at which the dry run has ended."""
 
     clock: Result  # of CLOCK, before the statements
     results: Sequence[Result]
@@ -36,42 +37,67 @@ class DryRun(NamedTuple):
         return time_in(self.clock)
 
 
-def dry_run(session: Session, items: Sequence[Item], *, has_keys_off: bool = False) -> Flow[DryRun]:
+def dry_run(
+    session: Session,
+    items: Sequence[Item],
+    *,
+    has_keys_off: bool = False,
+    ends_at_error: bool = True,
+) -> Flow[DryRun]:
     """Run `items` on the leader, and roll them back. If it `has_keys_off`, foreign keys are not enforced."""
-    return retry_missing_table(session, VERSIONS, lambda: _dry_run(session, items, has_keys_off))
+    return retry_missing_table(
+        session, VERSIONS, lambda: _dry_run(session, items, has_keys_off, ends_at_error)
+    )
 
 
-def _dry_run(session: Session, items: Sequence[Item], has_keys_off: bool) -> Flow[DryRun]:
-    # The last statement fails whenever it is run.
-    abort = item("SELECT json_extract('{}', ?)", [_ABORT])
-    lead = [TAKE_LOCK, CLOCK] if has_keys_off else [TAKE_LOCK, CLOCK, _KEEP_IN_MEMORY]
-    count = len(lead) + len(items) + 1
+def _dry_run(
+    session: Session, items: Sequence[Item], has_keys_off: bool, ends_at_error: bool
+) -> Flow[DryRun]:
+    # rqlite's own transactions end at an error, and cannot turn foreign keys off.
+    has_own_begin = has_keys_off or not ends_at_error
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
-    sent = [*lead, *(map(_keep_from_rewriter, items) if is_parsed else items), abort]
-    endpoint = REQUEST._replace(is_parsed=is_parsed, is_transaction=not has_keys_off)
-    if has_keys_off:
-        # The embedded server refuses the PRAGMA, which must not end the dry run.
-        sent = [_KEEP_IN_MEMORY, *without_foreign_keys.dry_run_request(sent)]
-        answer = yield from send_repeatable(session, sent, endpoint)
-        answer = without_foreign_keys.dry_run_answer(Answer(answer.results[1:]))
+    request = SqlRequest()
+    request.add(TAKE_LOCK)
+    clock = request.add(CLOCK)
+    if not has_own_begin:
+        request.add(_KEEP_IN_MEMORY)
+    own = request.extend(map(_keep_from_rewriter, items) if is_parsed else items)
+    abort = request.add(item("SELECT json_extract('{}', ?)", [_ABORT]))  # it always fails
+    endpoint = REQUEST._replace(is_parsed=is_parsed, is_transaction=not has_own_begin)
+    if has_own_begin:
+        results = yield from _send_with_own_begin(session, request.items, endpoint, has_keys_off)
+        if ends_at_error:
+            results = without_foreign_keys.until_error(results)
     else:
-        answer = yield from send_repeatable(session, sent, endpoint)
-    results = answer.results
+        results = (yield from send_repeatable(session, request.items, endpoint)).results
     failed = results[-1].error if results else None
-    is_complete = len(results) == count
-    if failed is None or len(results) > count or (is_complete and _ABORT not in failed):
+    if failed is None or len(results) > abort + 1 or (results[abort:] and _ABORT not in failed):
         raise InternalError(
             "a dry run did not end as it must: it may have been applied. "
             "Look whether the write took effect before you repeat it."
         )
-    if len(results) <= len(lead):
+    if len(results) <= own.start:
         results[-1].check()
-    own = results[len(lead) : -1] if is_complete else results[len(lead) :]
-    for result in filter(lacks_version_table, own):  # a write with RETURNING needs it
+    for result in filter(lacks_version_table, results):  # a write with RETURNING needs it too
         result.check()
-    found = DryRun(results[1], own)
+    found = DryRun(results[clock].check(), results[own])
     session.database.clock.note(found.time)
     return found
+
+
+def _send_with_own_begin(
+    session: Session, items: Sequence[Item], endpoint: Endpoint, has_keys_off: bool
+) -> Flow[list[Result]]:
+    """Return the results of all statements, also of those after an error."""
+    if has_keys_off:
+        sent = without_foreign_keys.dry_run_request(items)
+    else:
+        sent = [*without_foreign_keys.in_transaction(items), "ROLLBACK"]
+    # The embedded server refuses the PRAGMA, which must not end the dry run.
+    _, *results = (yield from send_repeatable(session, [_KEEP_IN_MEMORY, *sent], endpoint)).results
+    if has_keys_off:
+        return without_foreign_keys.dry_run_answer(Answer(results)).results
+    return results[1::2]
 
 
 def _keep_from_rewriter(statement: Item) -> Item:

@@ -125,7 +125,7 @@ def execute_with_state(
 
 def _known_schema(session: Session) -> Schema | None:
     transaction = session.transaction
-    if transaction is not None and transaction.history.changes_schema:
+    if transaction is not None and transaction.log.changes_schema:
         return transaction.schema
     return session.database.schema_cache.schema
 

@@ -47,7 +47,7 @@ def needs_keys_off(session: Session, statements: Sequence[Statement]) -> Flow[bo
         return True  # without -fk it changes nothing
     if is_off or not schema.enforces_foreign_keys:
         return schema.enforces_foreign_keys
-    if transaction is not None and transaction.history.changes_schema:
+    if transaction is not None and transaction.log.changes_schema:
         schema = yield from transaction.own_schema()
     parents = {key.parent for table in schema.tables.values() for key in table.foreign_keys}
     for node in (each.tree for each in statements):
@@ -70,8 +70,8 @@ def turn_keys_off(
 
     Raises NotSupportedError if an earlier write might then do something else.
     """
-    history = transaction.history
-    if history.has_keys_off:
+    log = transaction.log
+    if log.has_keys_off:
         return
     if session.state.foreign_keys is False:
         # A later write may be planned with a schema that lacks this key.
@@ -79,14 +79,14 @@ def turn_keys_off(
         if not (adds_key or may_use_keys([statement], schema)):
             return
         if session.has_sqlite3_interface:  # they were off for all earlier writes too
-            history.turn_keys_off()
+            log.turn_keys_off()
             return
     elif not (yield from needs_keys_off(session, [statement])):
         return
-    schemas = [*history.schemas.of_writes]
-    if history.changes_schema:
+    schemas = [] if log.schema.base is None else [log.schema.base]
+    if log.changes_schema:
         schemas.append((yield from transaction.own_schema()))
-    for write in history.writes:
+    for write in log.writes:
         # Other schemas may lack its columns.
         known = [write.schema] if write.is_dml and write.schema is not None else schemas
         if any(_may_have_actions(write, each) for each in known):
@@ -94,9 +94,9 @@ def turn_keys_off(
                 "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
                 f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"
             )
-    history.turn_keys_off()
+    log.turn_keys_off()
     if session.is_migrating and session.state.foreign_keys is not False:
-        history.check_keys_at_commit()
+        log.check_keys_at_commit()
 
 
 def _may_have_actions(write: Write, schema: Schema) -> bool:

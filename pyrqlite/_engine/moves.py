@@ -43,7 +43,7 @@ def _leave(session: Session) -> None:
     if (
         transaction is not None
         and transaction.status is Status.ACTIVE
-        and (not transaction.history.is_empty or transaction.lock.holder is not None)
+        and (not transaction.log.is_empty or transaction.lock.holder is not None)
     ):
         transaction.fail(ClusterMovedError())
     for reference in [*session.streams]:

@@ -95,15 +95,16 @@ def note_schema_change(session: Session) -> Flow[None]:
             yield from current_schema(session)
 
 
-def check_version(session: Session, clock: Result) -> None:
-    """Let the cached schema expire if the leader has another version of it."""
+def check_version(session: Session, version: int, *, is_of_leader: bool) -> None:
+    """Let the cached schema expire if a node has another version of it."""
     cache = session.database.schema_cache
-    if (
-        clock.error is None
-        and cache.schema is not None
-        and clock.values[0][1] != cache.schema.version
-    ):
+    if cache.schema is None or version == cache.schema.version:
+        return
+    if is_of_leader:
         cache.expire()
+    elif version not in cache.other_versions:  # it may lag, or count in its own way
+        cache.other_versions.add(version)
+        cache.doubt()
 
 
 def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:

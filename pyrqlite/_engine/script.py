@@ -39,7 +39,6 @@ from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
 from pyrqlite._plan.syntax import may_insert_into
-from pyrqlite._plan.unchecked_keys import key_checks, may_change_checks, may_skip_checks
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._sql import tree
@@ -214,12 +213,8 @@ def _attempt(
     used = {ROW_KEYS}  # the tables and views that the plans rest on
     state = ScriptState(session.state, statements)
     items: list[Item] = [*state.lead]
-    unchecked: set[str] = set()  # the tables in which the server may miss an orphan
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
-    may_skip_keys = not options.has_keys_off and may_skip_checks(known, statements)
-    # The last schema that was seen, until DDL changes its triggers or foreign keys.
-    for_keys = known
 
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
         is_checked, chooses_rows = depends_on_settings(statement, own), may_choose_rows(statement)
@@ -231,10 +226,9 @@ def _attempt(
                 is_checked
                 or may_insert_into(statement, defined)
                 or (chooses_rows and not defined.isdisjoint(names_in(statement.tree)))
-                or (may_skip_keys and for_keys is None and statement.kind is StatementKind.WRITE)
             )
         ):
-            schema = for_keys = known and (
+            schema = known and (
                 yield from schema_after(session, items, has_keys_off=options.has_keys_off)
             )
         if is_checked:
@@ -243,8 +237,6 @@ def _attempt(
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
-            if for_keys is not None and may_change_checks(statement, for_keys):
-                for_keys = None
         if statement.kind is not StatementKind.WRITE and not chooses_rows:
             current = schema
         if known is not None:
@@ -254,11 +246,8 @@ def _attempt(
         cached = session.database.schema_cache.schema
         state.add(planned, cached, is_current=schema is not None or not defined)
         items.append(item(prepared.statement.text, prepared.values))
-        if may_skip_keys and statement.kind is StatementKind.WRITE:
-            unchecked |= WritePlan.of(statement, for_keys).unchecked_tables
     if not items:
         return Outcome()
-    items += key_checks(unchecked, statements)
     try:
         answer = yield from send_with_versions(
             session,

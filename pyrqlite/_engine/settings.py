@@ -72,7 +72,7 @@ def _set_foreign_keys(session: Session, statement: Statement, options: CallOptio
     """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
     state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
     is_inside = (session.has_sqlite3_interface and session.mode.is_always_open) or (
-        open_ is not None and (open_.is_explicit or bool(open_.history.writes))
+        open_ is not None and (open_.is_explicit or bool(open_.log.writes))
     )
     if is_inside and session.has_sqlite3_interface:
         return True
@@ -91,8 +91,8 @@ def configure_foreign_keys(session: Session, is_on: bool, options: CallOptions) 
     """
     if is_on == session.state.foreign_keys:
         return
-    history = None if session.transaction is None else session.transaction.history
-    if history is not None and (history.writes or history.has_keys_off):
+    log = None if session.transaction is None else session.transaction.log
+    if log is not None and (log.writes or log.has_keys_off):
         raise NotSupportedError(
             "foreign keys are on or off for all writes of a transaction: commit or roll back first"
         )
@@ -178,7 +178,7 @@ def _schema_of(session: Session, statement: Statement, options: CallOptions) -> 
     Only a write asserts its schema. Another statement may read a view that a client has just made or changed.
     """
     cache, transaction = session.database.schema_cache, session.transaction
-    if transaction is not None and transaction.history.changes_schema:
+    if transaction is not None and transaction.log.changes_schema:
         schema = yield from current_schema(session)
         return None if schema is None else (yield from transaction.own_schema())
     schema = cache.at_node

@@ -23,7 +23,7 @@ from pyrqlite._engine.schema import current_schema
 from pyrqlite._engine.session import CallOptions, Outcome, Session, send_statements
 from pyrqlite._engine.settings import apply_settings
 from pyrqlite._engine.transaction.execute import execute_in
-from pyrqlite._engine.transaction.steps import Observation
+from pyrqlite._engine.transaction.steps import Step
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._plan.access import Access
@@ -246,7 +246,7 @@ def _pager(
     if schema is None or (pages := plan_pages(statement, values, schema)) is None:
         return None
     access = plan(statement, schema).access.wide
-    if transaction is not None and transaction.history.has_changed(access.wide):
+    if transaction is not None and transaction.log.has_changed(access.wide):
         return None
     endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=True)
     checks = pages.checks()
@@ -287,8 +287,8 @@ class _Pager:
         # The last key so far, and the last one that the query had after the first page.
         self._key: Sequence[Value] = ()
         self._end: Sequence[Value] = ()
-        # The observation of the first page, if there is one, with the time that it had.
-        self._first_read: list[tuple[Observation, int]] = []
+        # The step of the first page, if there is one, with the time that it had.
+        self._first_read: list[tuple[Step, int]] = []
 
     def read_next(self) -> Flow[tuple[Outcome, int]]:
         """Return the next page, and how many rows it was asked for."""
@@ -321,8 +321,8 @@ class _Pager:
             self._size = min(most, 1 + _BATCH_BYTES // _row_bytes(rows))
         if self.number == 0:
             self.columns = (outcome.columns or [])[hidden:]
-            observations = self._transaction.history.observations if self._transaction else []
-            self._first_read = [(each, each.time) for each in observations[-1:]]
+            steps = self._transaction.log.steps[-1:] if self._transaction else []
+            self._first_read = [(step, step.time) for step in steps if isinstance(step, Step)]
         self.number += 1
         return _batched(map(itemgetter(slice(hidden, None)), rows) if hidden else rows, most)
 
@@ -339,4 +339,4 @@ class _Pager:
 
     def _was_repeated(self) -> bool:
         """Return whether the transaction had to validate the pages so far. It might do that after each page."""
-        return any(observation.time != time for observation, time in self._first_read)
+        return any(step.time != time for step, time in self._first_read)

@@ -89,7 +89,7 @@ def _schema_for(
     session: Session, transaction: Transaction | None, text: str
 ) -> Flow[Schema | None]:
     """Return the schema that explains an error. An unknown text may be that of a trigger that is not cached yet."""
-    if transaction is not None and transaction.history.changes_schema:
+    if transaction is not None and transaction.log.changes_schema:
         return (yield from transaction.own_schema())
     cached = session.database.schema_cache.schema
     if is_built_in_message(text) or raised_resolutions(text, trigger_definitions(cached)):

@@ -42,10 +42,8 @@ from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA, Region
-from pyrqlite._plan.unchecked_keys import key_checks
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
-from pyrqlite._protocol.without_foreign_keys import raise_violation
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
@@ -101,15 +99,9 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     # Nobody would hear that the assertion of a queued write has failed.
     if options.queue and (yield from has_changed(session, expected)):
         raise OldSchemaError
-    checks = [] if options.has_keys_off else key_checks(plan.unchecked_tables)
-    if checks and options.queue:
-        raise NotSupportedError(
-            "the server's SQLite may skip the check of a foreign key with SET NULL in this write, and a queued "
-            "write cannot be undone: use an upsert in place of REPLACE, or do not queue it"
-        )
     keyed = yield from avoid_reserved_keys(session, plan, rows, is_queued=bool(options.queue))
     prepared = prepare(session, keyed.plan, keyed.rows, options)
-    access = prepared.completed.access_for(prepared.given, plan.schema)
+    access = prepared.completed.access_for(prepared.given)
     batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
     counts = plan.counts
     batch.makes_rowid = counts.may_insert and not (options.queue or batch.returns_rows)
@@ -117,7 +109,7 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     try:
         answer = yield from send_with_versions(
             session,
-            [*batch.items, *checks],
+            batch.items,
             options,
             access,
             plan.schema,
@@ -128,10 +120,6 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             expected=None if options.queue else expected,
         )
         results = answer.results
-        if checks:
-            raise_violation(results[-1].error or "")
-            check_all(results)
-            results = results[:-1]
         if batch.returns_rows and session.options.exactly_once:
             _check_rows_arrived(results[0].check())
         outcome = Outcome() if options.queue else batch.outcome(results)

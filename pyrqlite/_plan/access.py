@@ -87,14 +87,13 @@ class Access(NamedTuple):
         return self.read_set | regions
 
 
-# Finds the access of a statement and its values again, for another schema.
-FindAccess = Callable[[Schema | None], Access]
 # Finds a narrow access by the values of a statement; None if these values allow none.
 _Narrow = Callable[[Sequence[Value]], Access | None]
 
 _ALL = frozenset({EVERYTHING})
 _NOTHING = frozenset[Region]()
 UNKNOWN = Access(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
+NO_ACCESS = Access(_NOTHING, _NOTHING, _NOTHING, _NOTHING)
 # The access of DDL, and of PRAGMA, ANALYZE and REINDEX.
 DEFINITION = Access(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
 # The access of a read that only DDL can change.

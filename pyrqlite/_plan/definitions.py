@@ -58,6 +58,18 @@ def used_names(statement: Statement, schema: Schema, written: frozenset[str]) ->
     return frozenset(name for name in found if not name.startswith(("sqlite_", INTERNAL_PREFIX)))
 
 
+def definition_of(schema: Schema, name: str) -> set[str]:
+    """Return the SQL that a used name stands for. The driver's own triggers change no result."""
+    if not name.startswith(CHILDREN_OF):
+        return {text for text in schema.texts_of(name) if not text.startswith(INTERNAL_PREFIX)}
+    parent = name.removeprefix(CHILDREN_OF)
+    return {
+        table.sql
+        for table in schema.tables.values()
+        if any(key.parent == parent and key.has_action for key in table.foreign_keys)
+    }
+
+
 def fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     """Return the fingerprint of these tables and views, with their indexes and triggers."""
     found: Fingerprint = schema.keep(_fingerprint, schema, names)

@@ -38,7 +38,12 @@ class _Action(NamedTuple):
     verb: str  # READ, INSERT, UPDATE, DELETE; empty for all else
     table: str
     column: str
-    is_indirect: bool  # a view, a common table or a trigger does it
+    inside: str | None  # the view, common table or trigger that does it
+
+    @property
+    def is_indirect(self) -> bool:
+        """Whether it is not the statement's own."""
+        return self.inside is not None
 
     @property
     def is_write(self) -> bool:
@@ -101,9 +106,9 @@ class Footprints:
             actions = self._compile(statement.text)
         if actions is None:
             return None
-        is_query = isinstance(statement.tree, tree.Query)
-        reads = (each for each in actions if each.verb == "READ")
-        return {(each.table, each.column) for each in reads if is_query or not each.is_indirect}
+        triggers = {each.name for on in self._triggers.values() for each in on}
+        reads = (each for each in actions if each.verb == "READ" and each.inside not in triggers)
+        return {(each.table, each.column) for each in reads}
 
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
         """Return the tables that a statement writes more often with foreign keys than without."""
@@ -225,7 +230,7 @@ def _recorder(actions: list[_Action]) -> Callable[..., int]:
         code: int, table: str | None, column: str | None, _database: str | None, inside: str | None
     ) -> int:
         verb = verbs.get(code, "")
-        actions.append(_Action(verb, fold(table or ""), fold(column or ""), inside is not None))
+        actions.append(_Action(verb, fold(table or ""), fold(column or ""), inside))
         return apsw.SQLITE_OK
 
     return record

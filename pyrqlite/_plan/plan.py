@@ -39,7 +39,6 @@ from pyrqlite._plan.regions import Partition
 from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.syntax import resolution
-from pyrqlite._plan.unchecked_keys import unchecked_tables
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._plan.workspace.plan import (
     Seed,
@@ -161,10 +160,9 @@ class Plan:
         except NeedsServer as reason:
             return str(reason)
 
-    def access_for(self, rows: Sequence[Sequence[Value]], schema: Schema | None) -> Access:
-        """Return the access for these rows of values, by its own schema or a later one."""
-        current = self if schema is self.schema else self.of(self.statement, schema)
-        return bind_access(self.statement, current.access, rows)
+    def access_for(self, rows: Sequence[Sequence[Value]]) -> Access:
+        """Return the access for these rows of values."""
+        return bind_access(self.statement, self.access, rows)
 
 
 class ReadPlan(Plan):
@@ -240,11 +238,6 @@ class WritePlan(Plan):
     def is_packable(self) -> bool:
         """Whether many rows of values can travel as one JSON text."""
         return is_packable(self.statement) and has_independent_rows(self.statement, self.schema)
-
-    @cached_property
-    def unchecked_tables(self) -> frozenset[str]:
-        """The tables whose foreign keys the driver has to check after it."""
-        return unchecked_tables(self.statement, self.schema)
 
     @cached_property
     def makes_rowid(self) -> bool:

@@ -8,7 +8,7 @@ error. These requests have their own BEGIN instead, and the server tries every i
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result
@@ -58,20 +58,6 @@ def check_keys(table: str = "") -> str:
     return f"{_FAIL_FOR_ROW} FROM pragma_foreign_key_check({table})"
 
 
-def check_keys_of(tables: Iterable[str]) -> str:
-    """Return the same for those of these tables that exist. They are literals."""
-    names = ", ".join(tables)
-    existing = (
-        f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name COLLATE NOCASE IN ({names})"
-    )
-    return f"{_FAIL_FOR_ROW} FROM ({existing}) AS child, pragma_foreign_key_check(child.name)"
-
-
-def check_key_now(table: str, number: int) -> str:
-    """Return the same for the key with this id in `foreign_key_list`, unless the transaction defers all keys."""
-    return f"{check_keys(table)}, pragma_defer_foreign_keys WHERE fkid = {number} AND NOT defer_foreign_keys"
-
-
 def raise_violation(text: str) -> None:
     """Raise IntegrityError if this is the error of `check_keys`."""
     if found := _VIOLATION.search(text):
@@ -97,28 +83,33 @@ def write_answer(answer: Answer) -> Answer:
     begin, *results, commit = answer.results[len(_OFF) : -len(_END)]
     if begin.error is not None:
         return Answer([begin])
-    return Answer(_until_error([*results[:-1], _first_failed(results[-1], commit)]))
+    return Answer(until_error([*results[:-1], _first_failed(results[-1], commit)]))
 
 
 def dry_run_request(items: Sequence[Item]) -> list[Item]:
     """Return the request that runs statements and rolls them back. They may return rows."""
+    return [*_OFF, _ASSERT_OFF, *in_transaction(items), *_END]
+
+
+def in_transaction(items: Sequence[Item]) -> list[Item]:
+    """Return statements with a BEGIN before each. ROLLBACK has to follow."""
     # An error may end the transaction. Then the next BEGIN succeeds, so no statement is ever outside of one.
-    inside = [each for item in items for each in ("BEGIN", item)]
-    return [*_OFF, _ASSERT_OFF, *inside, *_END]
+    return [each for item in items for each in ("BEGIN", item)]
 
 
 def dry_run_answer(answer: Answer) -> Answer:
-    """Return what one of rqlite's transactions would have answered in place of a `dry_run_request`."""
+    """Return the results of the statements of a `dry_run_request`, also of those after an error."""
     is_off, *results = answer.results[len(_OFF) : -len(_END)]
     if is_off.error is not None:
         raise InternalError(f"the server has not turned foreign keys off: {is_off.error}")
-    return Answer(_until_error(results[1::2]))
+    return Answer(results[1::2])
 
 
 def _first_failed(result: Result, later: Result) -> Result:
     return later if result.error is None and later.error is not None else result
 
 
-def _until_error(results: list[Result]) -> list[Result]:
+def until_error(results: list[Result]) -> list[Result]:
+    """Return the results at which one of rqlite's transactions would have ended."""
     ends = (count for count, each in enumerate(results, 1) if each.error is not None)
     return results[: next(ends, None)]

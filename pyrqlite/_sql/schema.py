@@ -482,22 +482,13 @@ class Schema:
         own = (INTERNAL_PREFIX, "sqlite_")
         return {name: texts for name, texts in self._texts.items() if not name.startswith(own)}
 
+    def has_same_objects(self, other: Schema | None) -> bool:
+        """Return whether another schema differs at most in the tables of SQLite and of the driver."""
+        return other is self or (other is not None and other.user_objects == self.user_objects)
+
     def texts_of(self, name: str) -> Sequence[str]:
         """Return the SQL of a table or view (folded), its indexes and triggers; of the driver's own, the names."""
         return self._texts.get(name, ())
-
-    def defines_as(self, other: Schema, names: Iterable[str]) -> bool:
-        """Return whether the tables and views of these folded names have the same definition in another schema."""
-        return all(
-            self.texts_of(name) == other.texts_of(name)
-            or (
-                (one := self.table(name)) is not None
-                and (two := other.table(name)) is not None
-                and (one.sql, one.unique_indexes) == (two.sql, two.unique_indexes)
-                and [each.sql for each in one.triggers] == [each.sql for each in two.triggers]
-            )
-            for name in names
-        )
 
     @cached_property
     def inserted_by_triggers(self) -> frozenset[str]:

@@ -13,7 +13,7 @@ import pytest
 
 import pyrqlite
 import pyrqlite.aio
-from pyrqlite._engine.transaction.steps import Digest
+from pyrqlite._engine.transaction.digest import Digest
 from pyrqlite._engine.transaction.workspace import fetch, workspace
 from pyrqlite._plan.workspace.covers import Layout
 from tests.counts import catalog

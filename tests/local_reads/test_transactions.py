@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from pyrqlite._engine.transaction.read_set import Reliance
 from tests.transactions.clients import Connect, counting, query
 
 BY_KEY = "SELECT name FROM t WHERE id = ?"
@@ -68,7 +69,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
     local.execute("INSERT INTO line VALUES (101, 1, 0)")
     transaction = local.session.transaction
     assert transaction is not None
-    assert transaction.history.observations[0].times is not None, sent.paths
+    assert transaction.log.read_set.in_file, sent.paths
     local.commit()
     assert transaction.conflicts == 0
     for change in ("UPDATE line SET n = 1 WHERE id = 4", "INSERT INTO line VALUES (100, 0, 0)"):
@@ -85,10 +86,11 @@ def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) 
     assert query(local, BY_KEY, 1) == [("a",)]
     transaction = local.session.transaction
     assert transaction is not None
-    [seen] = transaction.history.observations
-    assert seen.times is not None
+    read_set = transaction.log.read_set
+    [seen] = read_set.steps(Reliance.SHOWN)
+    assert read_set.in_file
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
-    seen.time = 2**62
+    seen.time = read_set.time = 2**62
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
     with pytest.raises(SerializationError):
         local.commit()

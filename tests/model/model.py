@@ -17,7 +17,6 @@ the same outcome for each of its steps.
   The first INSERT may show the next key of an earlier state of its transaction, but that must not commit.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY.
-- It may refuse to queue a write for which the server's SQLite may skip the check of a key with SET NULL.
 - Any other error that SQLite does not raise is a difference.
 """
 
@@ -67,10 +66,6 @@ class Model:
             return True
         if told.error == "NotSupportedError" and step.uses_state:
             self._judge_unknown(step, told)
-            return False
-        if (step.call, told.error) == ("queue", "NotSupportedError") and self._may_skip_check(told):
-            self.counts["refused queued writes"] += 1
-            self.knows_functions = False
             return False
         difference = self._explain(self._newest, step, told)
         while difference and self._forget_reused_key(difference):
@@ -158,10 +153,6 @@ class Model:
             or not added.isdisjoint(told.keys)
         )
 
-    def _may_skip_check(self, told: Outcome) -> bool:
-        enforces = self.oracle.db.pragma("foreign_keys")
-        return bool(enforces) and "SET NULL" in told.message and b"SET NULL" in self.states[-1]
-
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]
         return any(each.sql and each.call != "begin" and not each.is_read for each in steps)
@@ -222,7 +213,9 @@ class Model:
             each.keys and (each.sql[:40] in told.message or each.keys.query in told.message)
             for each, _ in self._events
         )
-        if self.may_have_old_schema and "changed the schema" in told.message:
+        # A pipeline sends nothing, so only its commit can find out that the schema is old.
+        is_blind = any(each.call == "pipeline" for each, _ in (*self._events, (step, told)))
+        if self.may_have_old_schema and is_blind and "changed the schema" in told.message:
             self.may_have_old_schema = False
         elif self._first == self._newest and not is_for_key:
             raise Difference("conflict of a lone client", f"{step}\n{told.message}")

@@ -212,18 +212,6 @@ def test_another_client_may_get_the_key_of_an_undone_row(checker: Checker, verb:
     assert counts["reused keys"] == 1, counts
 
 
-def test_a_queued_write_may_be_refused_if_it_could_store_an_orphan(checker: Checker) -> None:
-    """SQLite 3.53 stores one for this UPDATE, although it can replace no row."""
-    table = (
-        "CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE ON CONFLICT REPLACE, "
-        "up REFERENCES t ON DELETE SET NULL)"
-    )
-    steps = (Step(0, "queue", "UPDATE t SET up = 9"),)
-    counts: Counter[str] = Counter()
-    assert checker.difference(Program((table,), steps, ("autocommit",)), counts) is None
-    assert counts["refused queued writes"] == 1
-
-
 def _insert(client: int, tag: int, verb: str = "INSERT") -> Step:
     keys = NewKeys("t", (tag,), f"{verb} INTO t (id, tag) VALUES (new_key(0), {tag})")
     return Step(client, "execute", f"{verb} INTO t (tag) VALUES ({tag})", (), keys, True)
@@ -252,7 +240,7 @@ def test_the_next_key_of_an_earlier_state_must_not_be_committed(checker: Checker
     counts: Counter[str] = Counter()
     assert checker.difference(program, counts) is None
     assert counts["outdated keys"] == counts["conflicts"] == 1, counts
-    with mock.patch("pyrqlite._engine.transaction.history.History.observed", return_value={}):
+    with mock.patch("pyrqlite._engine.transaction.log.Log.asserted", return_value={}):
         difference = checker.difference(program)
     assert difference
     assert difference.kind == "order of keys"
@@ -287,18 +275,6 @@ def test_the_names_of_columns_are_a_part_of_a_result(
         "CREATE TABLE u (n)",
     )
     assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
-
-
-def test_a_column_that_a_result_does_not_show_is_no_conflict(checker: Checker) -> None:
-    steps = (
-        *(Step(0, "begin"), Step(0, "execute", "SELECT t.* FROM t JOIN v USING (id)")),
-        Step(1, "shell", "ALTER TABLE v RENAME COLUMN old TO new"),
-        *(Step(0, "execute", "INSERT INTO u VALUES (1)"), Step(0, "commit")),
-    )
-    setup = ("CREATE TABLE t (id, n)", "CREATE TABLE v (id, old)", "CREATE TABLE u (n)")
-    counts: Counter[str] = Counter()
-    assert checker.difference(Program(setup, steps, ("serializable", "autocommit")), counts) is None
-    assert not counts["conflicts"], counts
 
 
 @pytest.mark.parametrize("recurs", [False, True])

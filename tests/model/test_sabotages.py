@@ -108,7 +108,7 @@ SABOTAGES = {
         ),
     ),
     "what was told is compared": Sabotage(
-        "transaction.steps.Digest.matches",
+        "transaction.digest.Digest.matches",
         returns(True),
         history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
     ),
@@ -124,7 +124,7 @@ SABOTAGES = {
     ),
     "failed stays failed": Sabotage(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
     "the commit asserts versions": Sabotage(
-        "transaction.history.History.observed", returns({}), STALE_READ
+        "transaction.log.Log.asserted", returns({}), STALE_READ
     ),
     "a lone client has no conflict": Sabotage(
         "transaction.commit.needs_replay",

@@ -298,7 +298,7 @@ SABOTAGES = {
     "shown row changes": (f"{DEPENDENCIES}._show", returns(None)),
     "updated row is deleted": ("_plan.plan.plan_workspace", plan_that_shows_nothing),
     "rows go through a trigger": (f"{DEPENDENCIES}._with_sources", lambda _, own: [*own]),
-    "returned row changes": ("_engine.transaction.workspace.changes._are_same", returns(True)),
+    "returned row changes": ("_engine.transaction.workspace.covers._are_same", returns(True)),
     "INSTEAD OF": (f"{SANDBOX}.Sandbox.mark_stale", returns(None)),
     "read without a row": ("_plan.workspace.plan._is_only_by_key", returns(True)),
     "large table": ("_engine.transaction.workspace.fetch._texts", returns([])),

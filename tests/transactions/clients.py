@@ -10,7 +10,10 @@ from typing import Any
 from unittest import mock
 
 from pyrqlite import Connection
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.commit import Commit
+from pyrqlite._engine.transaction.log import Log
+from pyrqlite._engine.transaction.read_set import ReadSet
+from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
@@ -58,12 +61,13 @@ def counting(connection: Connection) -> Counting:
 def without_assertions() -> Iterator[None]:
     """Commits that apply their writes and look at nothing again: what the assertions are worth."""
     with (
-        mock.patch.object(History, "observed", return_value={}),
-        mock.patch.object(History, "is_consistent", True),
+        mock.patch.object(Log, "asserted", return_value={}),
+        mock.patch.object(ReadSet, "has_one_time", True),
+        mock.patch.object(ReadSet, "has_doubts", return_value=False),
         mock.patch("pyrqlite._engine.transaction.commit.needs_replay", return_value=False),
-        mock.patch.object(Dependencies, "is_outdated", return_value=False),
-        mock.patch.object(History, "age", 0.0),
-        mock.patch.object(History, "change_in", return_value=None),
+        mock.patch.object(Commit, "_last_look", return_value=[]),
+        mock.patch.object(Dependencies, "shows_doubted", return_value=False),
+        mock.patch.object(Write, "check"),
     ):
         yield
 

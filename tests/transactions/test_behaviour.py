@@ -20,7 +20,6 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._engine.transaction.history import History
 from pyrqlite._transport.io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.plain_http import send_once
@@ -430,10 +429,8 @@ class TestPipeline:
         assert carried.paths == ["/db/execute"]
         assert query(other, "SELECT count(*), count(b) FROM t") == [(20, 2)]
 
-    def test_every_statement_costs_one_without_it(
-        self, one: Connection, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        monkeypatch.setattr(History, "age", 0.0)  # slow transactions look again before they commit
+    @pytest.mark.usefixtures("fake_clock")  # slow transactions look again before they commit
+    def test_every_statement_costs_one_without_it(self, one: Connection) -> None:
         query(one, "SELECT 1 FROM u")
         one.commit()
         carried = counting(one)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._engine.transaction.history import History
 from pyrqlite.types import Value
+from tests.fake_clock import FakeClock
 from tests.transactions.clients import Connect, counting, query
 
 TABLES = """
@@ -31,9 +31,8 @@ def test_orders(
     other: Connection,
     connect: Connect,
     tills: tuple[Value, Value],
-    monkeypatch: pytest.MonkeyPatch,
+    fake_clock: FakeClock,  # commits rely on versions alone
 ) -> None:
-    monkeypatch.setattr(History, "age", 0.0)  # commits rely on versions alone
     other.executescript(TABLES)
     other.executemany("INSERT INTO till VALUES (1, ?, 1)", zip(tills))
     two = connect()

@@ -252,8 +252,6 @@ def test_total_changes_counts_triggers_as_in_sqlite3(
     connection = connect(isolation_level="DEFERRED")
     connection.execute("INSERT INTO doc VALUES ('a', 1)")
     assert query(connection, "SELECT last_insert_rowid(), total_changes()") == [(1, 3)]
-    connection.execute("INSERT INTO docs VALUES ('b', 1)")
-    assert query(connection, "SELECT total_changes()") == [(6,)]
     if is_raced:
         other.execute("INSERT INTO user VALUES (3, 'cy', 0)")
         with pytest.raises(SerializationError):
@@ -262,6 +260,13 @@ def test_total_changes_counts_triggers_as_in_sqlite3(
     else:
         other.execute("UPDATE user SET n = 2")
         connection.commit()
+
+
+def test_total_changes_is_unknown_after_a_dry_run_with_triggers(connect: Connect) -> None:
+    connection = connect(isolation_level="DEFERRED")
+    connection.execute("INSERT INTO docs VALUES ('b', 1)")  # a view
+    with pytest.raises(NotSupportedError, match="total_changes"):
+        query(connection, "SELECT total_changes()")
 
 
 def test_script_applies_what_follows_its_rollback(one: Connection, other: Connection) -> None:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from contextlib import ExitStack, closing
-from unittest import mock
 
 import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, SerializationError
-from pyrqlite._engine.transaction.history import History
+from tests.fake_clock import FakeClock
 from tests.rqlited import NodeOptions
 from tests.servers import ClusterFactory, fresh
 from tests.transactions.clients import query
@@ -59,6 +58,7 @@ COUNTERS = {
 
 
 @pytest.mark.parametrize("foreign_keys", [False, True])
+@pytest.mark.usefixtures("fake_clock")  # else a last look would avoid the conflicts
 def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys: bool) -> None:
     leader = cluster_factory(3, NodeOptions(foreign_keys=foreign_keys)).leader()
     entries = {}
@@ -74,11 +74,8 @@ def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys
                 before = leader.status("store.raft.last_log_index")
                 for client in clients * 2:
                     assert client.execute(increment).rowcount == 1
-                with mock.patch.object(
-                    History, "age", 0.0
-                ):  # else a last look would avoid the conflicts
-                    for client in clients:
-                        client.commit()
+                for client in clients:
+                    client.commit()
                 entries[name] = leader.status("store.raft.last_log_index") - before
             assert query(setup, "SELECT n FROM c") == [(4 * CLIENTS,)]
     assert entries.pop("upsert with an automatic key") <= CLIENTS + 5  # it also reserves keys
@@ -86,9 +83,8 @@ def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys
 
 
 @pytest.fixture
-def counter(other: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
+def counter(other: Connection, fake_clock: FakeClock) -> None:
     """The table with one row. Commits rely on versions alone."""
-    monkeypatch.setattr(History, "age", 0.0)
     other.executescript(f"{TABLE} {ROW}")
 
 

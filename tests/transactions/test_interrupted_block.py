@@ -17,8 +17,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._engine.transaction.commit import Commit
-from pyrqlite._engine.transaction.history import History
-from pyrqlite._engine.transaction.workspace.workspace import Workspace
+from pyrqlite._engine.transaction.log import Log
 from tests.servers import RunningServer
 
 
@@ -45,20 +44,20 @@ def test_connection_is_usable_afterwards(server: RunningServer, error: type[Base
 def test_no_write_is_seen_but_not_committed(error: type[BaseException]) -> None:
     with closing(pyrqlite.connect(":memory:")) as connection:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
-        with mock.patch.object(History, "add_write", side_effect=error), pytest.raises(error):
+        with mock.patch.object(Log, "add_write", side_effect=error), pytest.raises(error):
             connection.execute("INSERT INTO t VALUES ('a')")
         with pytest.raises(pyrqlite.OperationalError, match="interrupted"):
             connection.execute("SELECT * FROM t")
 
 
 @pytest.mark.parametrize("verb", ["SAVEPOINT", "RELEASE", "ROLLBACK TO"])
-def test_the_workspace_does_not_miss_a_savepoint(verb: str) -> None:
+def test_no_savepoint_is_left_half_done(verb: str) -> None:
     method = verb.lower().replace(" ", "_")
     with closing(pyrqlite.connect(":memory:")) as connection:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
         connection.execute("SAVEPOINT s")
         connection.execute("INSERT INTO t VALUES ('a')")
-        interrupt = mock.patch.object(Workspace, method, side_effect=TimeLimitError)
+        interrupt = mock.patch.object(Log, method, side_effect=TimeLimitError)
         with interrupt, pytest.raises(TimeLimitError):
             connection.execute(f"{verb} s")
         with pytest.raises(pyrqlite.OperationalError, match="interrupted"):

@@ -36,29 +36,49 @@ def posts(other: Connection) -> None:
     [
         ("", READ),
         ("", "SELECT day FROM post WHERE id = '1'"),
+        ("", "SELECT updated_at FROM post WHERE id = 2"),
         ("", "SELECT max(updated_at) FROM recent"),
         ("", f"{UPDATE} RETURNING updated_at"),
-        ("", f"{UPDATE} AND updated_at = 'what was read'"),
         ("UPDATE post SET id = 3 WHERE id = 1", "SELECT updated_at FROM post WHERE id = 3"),
-        ("INSERT INTO plain SELECT id, updated_at FROM post", "SELECT y FROM plain"),
-        ("INSERT INTO plain SELECT * FROM recent", "SELECT y FROM plain"),
-        ("INSERT INTO plain SELECT 1, z FROM (SELECT day AS z FROM post)", "SELECT y FROM plain"),
-        ("CREATE TABLE copy AS SELECT * FROM post", "SELECT updated_at FROM copy"),
-        ("ALTER TABLE post RENAME updated_at TO at", "SELECT at FROM post"),
         ("DELETE FROM post WHERE id = 2", "SELECT token FROM audit"),
         ("DELETE FROM post WHERE id = 2", "SELECT updated_at FROM audit"),
+        ("INSERT INTO t (a) VALUES (1)", "SELECT y FROM plain"),
     ],
 )
-def test_to_ask_for_one_is_an_error_and_loses_nothing(
-    one: Connection, then: str, read: str
-) -> None:
+def test_to_show_one_warns(one: Connection, other: Connection, then: str, read: str) -> None:
+    other.execute("""
+        CREATE TRIGGER copy AFTER INSERT ON t BEGIN
+            INSERT INTO plain SELECT 1, z FROM (SELECT updated_at AS z FROM post);
+        END
+    """)
     one.execute(UPDATE)
     one.execute(then)
-    with pytest.raises(NotSupportedError, match="after the commit"):
+    with pytest.warns(ProvisionalValueWarning, match="after the commit"):
         one.execute(read)
     one.commit()
     assert ("new",) in query(one, "SELECT title FROM post")
     one.execute(read)
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        f"{UPDATE} AND updated_at = 'what was read'",
+        "DELETE FROM post WHERE day < '2000'",
+        "INSERT INTO plain SELECT id, updated_at FROM post",
+        "INSERT INTO plain SELECT * FROM recent",
+        "INSERT INTO plain SELECT 1, z FROM (SELECT day AS z FROM post)",
+        "CREATE TABLE copy AS SELECT * FROM post",
+        "ALTER TABLE post RENAME updated_at TO at",
+    ],
+)
+def test_any_other_use_is_an_error_and_loses_nothing(one: Connection, use: str) -> None:
+    one.execute(UPDATE)
+    with pytest.raises(NotSupportedError, match="after the commit"):
+        one.execute(use)
+    one.commit()
+    assert ("new",) in query(one, "SELECT title FROM post")
+    one.execute(use)
 
 
 @pytest.mark.parametrize("columns", ["*", "p.id, p.title, p.updated_at, p.day"])
@@ -77,10 +97,9 @@ def test_a_view_uses_all_its_columns(one: Connection) -> None:
     one.commit()
 
 
-def test_other_rows_columns_and_tables_are_final(one: Connection) -> None:
+def test_other_columns_and_tables_are_final(one: Connection) -> None:
     for key in (1, 2):
-        assert query(one, "SELECT updated_at FROM post WHERE id = ?", key) == [("old",)]
-        one.execute("UPDATE post SET title = 'new' WHERE id = ? AND updated_at = 'old'", (key,))
+        one.execute("UPDATE post SET title = (SELECT 'new' FROM post) WHERE id = ?", (key,))
     assert query(one, "SELECT title FROM post") == [("new",), ("new",)]
     assert query(one, "SELECT audit.updated_at FROM audit, post") == []
     one.commit()
@@ -94,9 +113,9 @@ def test_a_value_of_the_statement_is_final(one: Connection) -> None:
 
 
 def test_only_writes_that_are_kept_count(one: Connection) -> None:
-    one.execute("UPDATE post SET title = 'new' WHERE id = 2")
+    one.execute("DELETE FROM post WHERE id = 2")
     for sql in ("SAVEPOINT s", UPDATE, "ROLLBACK TO s"):
         one.execute(sql)
     assert query(one, READ) == [("old",)]
-    with pytest.raises(NotSupportedError):
-        one.execute("SELECT updated_at FROM post WHERE id = 2")
+    with pytest.warns(ProvisionalValueWarning):
+        one.execute("SELECT token FROM audit")

@@ -9,9 +9,9 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.log import Log
+from pyrqlite._engine.transaction.workspace.covers import Covers
 from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
-from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from tests.fake_clock import FakeClock
 from tests.plain_http import send_once
 from tests.servers import RunningServer
@@ -203,7 +203,7 @@ def test_the_replay_finds_a_fault_of_the_analysis(
     one: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one.execute(TRANSFER)
-    monkeypatch.setattr(History, "has_changed", lambda *_: False)
+    monkeypatch.setattr(Log, "has_changed", lambda *_: False)
     query(one, "SELECT * FROM poorest")
     with pytest.raises(SerializationError):
         one.commit()
@@ -309,7 +309,7 @@ def test_a_slow_increment_notices_other_programs(
 def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
     one.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
-    with mock.patch.object(Workspace, "refetch", side_effect=AssertionError):
+    with mock.patch.object(Covers, "refetch", side_effect=AssertionError):
         one.execute(WITHDRAW, (2,))
     assert query(one, BALANCE, 1) == [(10,)]
     one.commit()

@@ -71,12 +71,9 @@ def test_write_to_a_table_that_another_process_has_made_anew(
     other.execute("DROP TABLE made")
     other.execute(f"CREATE TABLE made ({definition})")
     schema.put(*known)  # as it is in a process that has not heard of it
-    one.execute("INSERT INTO made(a) VALUES (2) RETURNING *")
-    with pytest.raises(SerializationError, match="schema"):
-        one.commit()
-    one.rollback()
-    one.execute("INSERT INTO made(a) VALUES (2)")
+    returned = query(one, "INSERT INTO made(a) VALUES (2) RETURNING *")
     one.commit()
+    assert query(other, "SELECT * FROM made") == returned
     assert query(other, "SELECT a FROM made") == [(2,)]
 
 
@@ -203,20 +200,23 @@ class TestOwnDefinitions:
 
 
 class TestOthersDefinitions:
-    def test_new_column_is_a_conflict_if_it_was_asked_for(
-        self, one: Connection, other: Connection
+    @pytest.mark.parametrize("sql", ["SELECT a FROM t", "SELECT * FROM t"])
+    def test_new_column_of_a_table_that_was_read_is_a_conflict(
+        self, one: Connection, other: Connection, sql: str
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 10, 'x')")
-        for sql, is_conflict in (("SELECT a FROM t", False), ("SELECT * FROM t", True)):
-            query(one, sql)
-            one.execute("INSERT INTO plain VALUES (1, 1)")
-            other.execute(f"ALTER TABLE t ADD COLUMN c{is_conflict:d}")
-            if not is_conflict:
-                one.commit()
-                continue
-            with pytest.raises(SerializationError):
-                one.commit()
-        assert query(other, "SELECT * FROM plain") == [(1, 1)]
+        query(one, sql)
+        one.execute("INSERT INTO plain VALUES (1, 1)")
+        other.execute("ALTER TABLE t ADD COLUMN c")
+        with pytest.raises(SerializationError, match="schema"):
+            one.commit()
+        assert query(other, "SELECT * FROM plain") == []
+
+    def test_new_column_of_another_table_is_none(self, one: Connection, other: Connection) -> None:
+        query(one, "SELECT a FROM t")
+        one.execute("INSERT INTO plain VALUES (1, 1)")
+        other.execute("ALTER TABLE u ADD COLUMN c")
+        one.commit()
 
     def test_new_column_while_the_transaction_runs(
         self, one: Connection, other: Connection

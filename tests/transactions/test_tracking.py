@@ -9,7 +9,6 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._engine.transaction import tracking
-from pyrqlite._engine.transaction.history import History
 from tests.fake_clock import FakeClock
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
@@ -123,10 +122,10 @@ def test_tracking_outlasts_a_migration(
     assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []
 
 
+@pytest.mark.usefixtures("fake_clock")  # no last look
 def test_triggers_that_lack_a_region_are_replaced(
     one: Connection, other: Connection, outsider: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(History, "age", 0.0)  # no last look
     other.execute("INSERT INTO t VALUES (1, 1, 'x')")
     for sql in tracking.track("t"):
         outsider(sql.replace(", ('t-!')", ""))

@@ -17,7 +17,7 @@ from pyrqlite import (
     OperationalError,
     SerializationError,
 )
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.log import Log
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
 
@@ -146,7 +146,7 @@ def test_refused_commit_fails_until_the_next_transaction(
     one.execute("INSERT INTO plain VALUES (7, 0)")
     transaction = one.session.transaction
     assert transaction is not None
-    assert transaction.history.writes[0].is_local  # a conflict is no reason for dry runs
+    assert transaction.log.writes[0].is_local  # a conflict is no reason for dry runs
     one.commit()
     assert query(other, "SELECT * FROM plain") == [(7, 0)]
 
@@ -174,7 +174,7 @@ def test_ctrl_c_leaves_no_write_that_is_seen_but_not_committed() -> None:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
         connection.execute("INSERT INTO t VALUES ('a')")
         with (
-            mock.patch.object(History, "add_write", side_effect=KeyboardInterrupt),
+            mock.patch.object(Log, "add_write", side_effect=KeyboardInterrupt),
             pytest.raises(KeyboardInterrupt),
         ):
             connection.execute("INSERT INTO t VALUES ('b')")

@@ -176,8 +176,9 @@ class NodeFile:
             results.append(_result(keys))
         results += [_result(_execute(connection, fetch)) for fetch in fetches]
         times = dict(_execute(connection, versions.times_of([*reads, EVERYTHING, ANYTHING])))
+        clock = [times[ANYTHING], connection.execute("PRAGMA schema_version").get]
         connection.execute("COMMIT")
-        return FileRows(columns, rows, times, [_result([[times[ANYTHING]]]), *results])
+        return FileRows(columns, rows, times, [_result([clock]), *results])
 
     def version(self) -> tuple[int, int] | None:
         """Return what is different after each commit; None if the file cannot be read now."""

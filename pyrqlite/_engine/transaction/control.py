@@ -77,7 +77,7 @@ def open_block(session: Session) -> str | None:
     if transaction is None or not transaction.is_open:
         Transaction.begin(session, is_block=True)
         return None
-    name = f"_pyrqlite_{len(transaction.history.savepoints)}"
+    name = f"_pyrqlite_{len(transaction.log.savepoints)}"
     _savepoint(session, name)
     return name
 
@@ -99,9 +99,9 @@ def abandon_block(session: Session, name: str | None) -> None:
     transaction = session.transaction
     if name is None:
         rollback(session)
-    elif transaction is not None and transaction.history.has_savepoint(name):
+    elif transaction is not None and transaction.log.has_savepoint(name):
         transaction.rollback_to(name)
-        transaction.history.release(name)
+        transaction.log.release(name)
 
 
 def lock_name(session: Session, name: str) -> Flow[None]:
@@ -133,7 +133,7 @@ def migrating(session: Session, *, checks_keys: bool) -> Iterator[None]:
         assert transaction is not None
         transaction.begin_migration()
         if checks_keys:
-            transaction.history.check_keys_at_commit()
+            transaction.log.check_keys_at_commit()
         before, session.is_migrating = session.is_migrating, True
         try:
             yield

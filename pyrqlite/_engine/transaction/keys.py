@@ -12,18 +12,19 @@ from pyrqlite._engine.key_reservation import (
     with_next_key,
 )
 from pyrqlite._engine.prepare import Rows
-from pyrqlite._engine.schema import check_version
 from pyrqlite._engine.session import Session, send_query
-from pyrqlite._engine.transaction.premises import Premise
+from pyrqlite._engine.transaction.answers import take_probe
+from pyrqlite._engine.transaction.digest import Told
+from pyrqlite._engine.transaction.steps import Step
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.versions import CLOCK, SCHEMA_VERSION
-from pyrqlite._plan.access import ONLY_SCHEMA
+from pyrqlite._plan.access import NO_ACCESS, ONLY_SCHEMA
 from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.regions import Region
 from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
 from pyrqlite._plan.workspace.regions import cover_of_keys
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.io import Flow
@@ -38,7 +39,7 @@ def choose_keys(
         return KeyedRows(plan, rows)
     assert plan.schema is not None
     insert, count = plan.keys, len(plan.keys.numbers) * len(rows)
-    table, follows_ddl = insert.table, transaction.history.changes_schema
+    table, follows_ddl = insert.table, transaction.log.changes_schema
     if follows_ddl and (
         session.is_pipelined or not (table.autoincrement and _is_intact(transaction, table))
     ):
@@ -46,7 +47,7 @@ def choose_keys(
     if session.is_pipelined:  # nobody is told the keys
         keyed = with_next_key(plan, rows)
         if keyed.unkeyed is not None:
-            transaction.history.keys.note_after_reserved(fold(table.name))
+            transaction.log.keys.note_after_reserved(fold(table.name))
         return keyed
     if not (takes_keys_of_sqlite(session) or follows_ddl):
         if table.autoincrement and _reads_sequences(plan):  # it would see its own reservation
@@ -62,18 +63,26 @@ def choose_keys(
 def assume_free(session: Session, transaction: Transaction, plan: WritePlan, keys: range) -> None:
     """Note that an INSERT rests on the keys that the driver has chosen. A writer without the lock may take them."""
     assert plan.keys is not None
-    table, history = plan.keys.table, transaction.history
-    cover, regions = cover_of_keys(table, keys)
-    # SQLite's own next key may be that of a row which the transaction has deleted.
-    is_reserved = cover.table in history.keys.taken
-    premise = Premise(cover, statement=plan.statement.text, needs_dry_run=not is_reserved)
+    log = transaction.log
+    cover, regions = cover_of_keys(plan.keys.table, keys)
     # Later keys are counted up without a new look.
-    time = history.keys.first_look(cover.table, session.database.clock.latest)
-    history.assume(premise, regions, time)
+    time = log.keys.first_look(cover.table, session.database.clock.latest)
+    step = Step(plan.statement.text, NO_ACCESS, time=time)
+    if cover.table in log.keys.taken:
+        step.items = [item(f"SELECT 1 FROM {cover.source} LIMIT 1", cover.values)]
+        step.read, step.told = _rows_in, ()
+    else:  # SQLite's own next key may be that of a row which the transaction has deleted
+        step.follows_writes = True
+        log.add_step(step)
+    log.assume(step, regions)
+
+
+def _rows_in(results: Sequence[Result]) -> Told:
+    return [*map(tuple, results[0].values)]
 
 
 def _is_intact(transaction: Transaction, table: Table) -> bool:
-    workspace = transaction.history.workspace
+    workspace = transaction.workspace
     return workspace is not None and workspace.is_intact(fold(table.name))
 
 
@@ -89,7 +98,7 @@ def _reads_sequences(plan: Plan) -> bool:
 
 def refuse_sequence_read(transaction: Transaction, read: Plan) -> None:
     """Raise NotSupportedError if a statement would read the last reserved key in place of that of the new row."""
-    taken, schema = transaction.history.keys.taken, read.schema
+    taken, schema = transaction.log.keys.taken, read.schema
     if not taken or schema is None or not _reads_sequences(read):
         return
     if any(table and table.autoincrement for table in map(schema.table, taken)):
@@ -103,10 +112,10 @@ def _reserved_key(
     session: Session, transaction: Transaction, table: Table, count: int
 ) -> Flow[int | None]:
     """Return the first of `count` reserved keys; None if SQLite has to make them."""
-    own, name = transaction.history.keys, fold(table.name)
+    own, name = transaction.log.keys, fold(table.name)
     if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
         return None
-    if not own.were_known(name) and Region.sequence(name) in transaction.history.read_set.times:
+    if not own.were_known(name) and transaction.log.read_set.has_shown(Region.sequence(name)):
         return None  # a reservation would change the key that an undone INSERT has shown
     after = max(own.largest.get(name, 0), own.taken.get(name, 0))
     first = yield from reserve_keys(
@@ -127,25 +136,24 @@ def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
 
     And compare the schema: the workspace shows the new row without another request.
     """
-    if not (transaction.shows_one_state() and transaction.history.read_set.times):
-        return Piggyback([SCHEMA_VERSION], lambda results: check_version(session, results[0]))
+    log = transaction.log
+    probe = transaction.probe() if transaction.shows_one_state() and log.read_set.began else None
 
     def take(results: Sequence[Result]) -> None:
-        check_version(session, results[0])
-        transaction.advance(results[1:], session.database.clock.read(results[0]))
+        take_probe(session, log, results[0], probe, results[-1])
 
-    return Piggyback([CLOCK, *transaction.probes()], take)
+    return Piggyback([SCHEMA_VERSION] if probe is None else [CLOCK, probe.item], take)
 
 
 def _key_of_sqlite(
     session: Session, transaction: Transaction, schema: Schema, table: Table, count: int
 ) -> Flow[int | None]:
     """Return the key that SQLite would make next; a reserved one if clients without the lock reserve keys."""
-    history, name = transaction.history, fold(table.name)
-    own = history.keys
+    log, name = transaction.log, fold(table.name)
+    own = log.keys
     if name not in own.last and name not in own.taken:
         query = [last_keys(table, has_reservations=ROW_KEYS in schema.tables)]
-        if history.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
+        if log.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
             may_reserve = ROW_KEYS in schema.tables and own.are_known(name)
             if _is_intact(transaction, table) and not (table.autoincrement or may_reserve):
                 return None  # the workspace finds it without a dry run

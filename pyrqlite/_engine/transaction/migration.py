@@ -6,7 +6,7 @@ no lock (`deferred_copies.py`). One that also reads or fills its table would con
 
 from __future__ import annotations
 
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.log import Log
 from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._plan.clauses import equalities, names_in
 from pyrqlite._plan.plan import Plan
@@ -19,10 +19,10 @@ from pyrqlite._sql.statement import StatementKind
 class Migration:
     """The tables that a migration has defined, and those whose rows it has used."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, log: Log) -> None:
         self._defined: set[str] = set()
         self._used: set[str] = set()
-        for step in history.statements:
+        for step in log.statements:
             if isinstance(step, Write) and step.definition is not None:
                 self._defined |= names_in(step.definition.tree)
             elif step.access.has_known_tables:

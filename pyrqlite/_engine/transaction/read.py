@@ -1,7 +1,7 @@
 """Read inside a transaction.
 
 A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
-the workspace, or else in a dry run. The history records each result with the regions that it depends on.
+the workspace, or else in a dry run. The log records each result with the regions that it depends on.
 The commit validates them.
 """
 
@@ -10,17 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from pyrqlite._engine.dry_run import DryRun
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.read import Snapshot, decode, read, read_plain, read_rows, send_read
-from pyrqlite._engine.schema import check_version
+from pyrqlite._engine.request import SqlRequest
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.answers import take_probe
+from pyrqlite._engine.transaction.digest import Told, size_of
+from pyrqlite._engine.transaction.log import Log
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import Observation, ObservedRows
+from pyrqlite._engine.transaction.steps import Step
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import read_locally
 from pyrqlite._engine.transaction.workspace.fetch import (
@@ -29,14 +30,12 @@ from pyrqlite._engine.transaction.workspace.fetch import (
     fetched_rows,
     send_as_one,
 )
-from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, FindAccess, access_of_key_check
-from pyrqlite._plan.columns import count_columns
-from pyrqlite._plan.packed_read import SpooledRows, check_texts, names_query, unpack_spooled
+from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, access_of_key_check
+from pyrqlite._plan.packed_read import SpooledRows, check_texts, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row
 from pyrqlite._protocol.messages import Item, Result, item
-from pyrqlite._protocol.spool import SpooledItem
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
@@ -52,13 +51,13 @@ def read_in(
     return _Read(session, transaction, prepared).run(options)
 
 
-def validates_own_rows(history: History) -> bool:
+def validates_own_rows(log: Log) -> bool:
     """Return whether a read of what the transaction has written is validated even at READ COMMITTED.
 
     Other databases lock these rows. Without that, two clients run `n = n + 1` and read the same n. Rows that were
     only inserted depend on nothing that others could change.
     """
-    return any(write.access.read_set for write in history.writes)
+    return any(write.access.read_set for write in log.writes)
 
 
 def _after_writes(transaction: Transaction, items: Sequence[Item]) -> Flow[DryRun]:
@@ -74,136 +73,106 @@ class _Read:
 
     def __init__(self, session: Session, transaction: Transaction, prepared: Prepared) -> None:
         self._session, self._transaction, self._prepared = session, transaction, prepared
-        self._history = transaction.history
+        self._log, plan = transaction.log, prepared.completed
         self._query = Query(prepared.original, prepared.statement, prepared.values)
-        self._find_access = partial(prepared.completed.access_for, prepared.given)
-        self._access = self._find_access(prepared.schema)
-        # The query for the keys of the rows that it meets, if its condition does not name them.
-        self._key_items = [] if self._access.keys is None else [self._access.keys]
-        self._is_serializable = self._history.isolation is Isolation.SERIALIZABLE
+        self._access = plan.access_for(prepared.given)
+        self._is_serializable = self._log.isolation is Isolation.SERIALIZABLE
         # The commit validates it. FOR UPDATE prevents a lost update at READ COMMITTED too.
-        self._is_observed = self._is_serializable or prepared.original.locks
+        self._is_logged = self._is_serializable or prepared.original.locks
         # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
-        plan = prepared.completed
         self._seed = plan.seed if self._is_serializable and isinstance(plan, ReadPlan) else None
-        # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
-        is_count = self._is_observed and isinstance(plan, ReadPlan) and plan.counts_objects
-        self._object_items = SCHEMA_QUERIES[:1] if is_count else ()
         self._cover: Cover | None = None
-        self._fetched: Sequence[Row] = ()
         if self._seed is not None and self._seed.row is None:
             self._cover = self._seed.scan.only_cover(prepared.given[0])
+        self._fetched: Sequence[Row] = ()
+        # What is read together with the query. After the clock comes the query for the keys of the rows that it
+        # meets, if its condition does not name them.
+        self._lead = SqlRequest()
+        self._lead.add(versions.CLOCK)
+        self._keys = None if self._access.keys is None else self._lead.add(self._access.keys)
+        # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
+        is_count = self._is_logged and isinstance(plan, ReadPlan) and plan.counts_objects
+        self._objects = self._lead.add(SCHEMA_QUERIES[0]) if is_count else None
+        self._row: int | None = None
 
     def run(self, options: CallOptions) -> Flow[Outcome]:
-        """Return its rows, and record them or its error."""
-        session, transaction, prepared = self._session, self._transaction, self._prepared
+        """Return its rows, and add them or its error to the log."""
+        transaction, prepared = self._transaction, self._prepared
         # During a hold, the lock may belong to a writer that waits for this transaction.
         if prepared.original.locks and not transaction.lock.has_hold:
             # All readers of a table share these regions. Those of other rows need not wait.
             shared = {each for each in self._access.read_set if each.is_unspecified_rows}
             yield from transaction.lock.acquire(self._access.read_set - shared)
-        snapshot = self._new_snapshot()
-        is_changed = False
+        if not self._log.has_changed(self._access.read_set):
+            outcome = yield from self._ask_server(options)
+            if outcome is not None:
+                return outcome
+        self._is_logged |= validates_own_rows(self._log) or prepared.completed.shows_implicit_rowid
         try:
-            outcome = yield from self._without_writes(snapshot, options)
-            if outcome is None:
-                is_changed = True
-                self._is_observed |= validates_own_rows(self._history)
-                self._is_observed |= prepared.completed.shows_implicit_rowid
-                snapshot = Snapshot()
-                try:
-                    return (yield from self._in_workspace(options))
-                except NeedsServer as reason:
-                    transaction.dry_runs.note_cause(prepared.original.text, reason, self._access)
-                items = [versions.CLOCK, *self._key_items, *self._object_items]
-                snapshot = Snapshot(items if self._is_observed else ())
-                outcome = yield from read_rows(
-                    session,
-                    self._query,
-                    partial(_after_writes, transaction),
-                    snapshot,
-                    spools=options.batch_rows > 0,
-                )
+            return (yield from self._in_sandbox(options))
+        except NeedsServer as reason:
+            transaction.dry_runs.note_cause(prepared.original.text, reason, self._access)
+        return (yield from self._in_dry_run(options))
+
+    def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
+        """Return the rows of a plain read; None if that could miss a write of the transaction."""
+        log, access, snapshot = self._log, self._access, self._new_snapshot()
+        try:
+            outcome = yield from _read_stored(
+                self._session, self._transaction, self._read, self._query, options, snapshot
+            )
         except DatabaseError as error:
-            if self._is_observed and any(result.error for _, result in snapshot.answered):
-                observation = _answer_in(
-                    session, transaction, prepared, self._find_access, snapshot, is_changed
-                )
-                self._history.add_error(observation, error)
+            # The transaction may have replaced the value that the query fails for.
+            if snapshot.answered and log.has_changed(access.wide):
+                return None
+            self._add_error(error, snapshot, follows_writes=False)
             raise
-        if self._is_observed:
-            time = session.database.clock.read(snapshot.results[0])
-            keys = snapshot.results[1].values if self._key_items else ()
-            self._record(outcome, time, keys, snapshot, is_changed, options)
-            if not is_changed:
-                self._sow(outcome, snapshot, time)
+        if self._keys is not None and log.writes:
+            met = access.with_keys(snapshot.results[self._keys].check().values)
+            if log.has_changed(met):
+                return None
+        if self._is_logged:
+            step = self._add_step(outcome, snapshot, options, follows_writes=False)
+            self._sow(outcome, snapshot, step)
         return outcome
 
-    def _in_workspace(self, options: CallOptions) -> Flow[Outcome]:
-        if self._key_items and self._prepared.original.locks and not self._is_serializable:
+    def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
+        prepared = self._prepared
+        if self._keys is not None and prepared.original.locks and not self._is_serializable:
             raise NeedsServer("it locks rows that it does not find by their keys")
-        outcome, time = yield from read_locally(
-            self._transaction, self._prepared, self._access, options
-        )
-        if self._is_observed and not self._is_serializable:
-            self._record(outcome, time, (), Snapshot(), True, options)
+        outcome = yield from read_locally(self._transaction, prepared, self._access, options)
+        if self._is_logged and not self._is_serializable:
+            self._add_step(outcome, Snapshot(), options, follows_writes=True)
         return outcome
 
-    def _sow(self, outcome: Outcome, snapshot: Snapshot, time: int) -> None:
-        """Keep the rows for a later write."""
-        if (seed := self._seed) is None or type(outcome.rows) is SpooledRows:
-            return
-        rows: Sequence[Sequence[Any]] = outcome.rows
-        if self._session.has_text_factory:
-            try:
-                check_texts(rows)
-            except OperationalError:
-                return  # the workspace cannot hold them
-        if self._cover is not None:
-            with suppress(NeedsServer):
-                result = snapshot.results[1 + len(self._key_items)]
-                rows = self._fetched or fetched_rows(self._cover, result)
-                seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
-        self._history.add_seed(seed, self._prepared.given[0], rows, time)
+    def _in_dry_run(self, options: CallOptions) -> Flow[Outcome]:
+        snapshot = Snapshot(self._lead.items[: self._row] if self._is_logged else ())
+        run, spools = partial(_after_writes, self._transaction), options.batch_rows > 0
+        try:
+            outcome = yield from read_rows(self._session, self._query, run, snapshot, spools=spools)
+        except DatabaseError as error:
+            self._add_error(error, snapshot, follows_writes=True)
+            raise
+        if self._is_logged:
+            self._add_step(outcome, snapshot, options, follows_writes=True)
+        return outcome
 
     def _new_snapshot(self) -> Snapshot:
-        """Return what is read together with the query: the clock, then the keys."""
-        has_written = bool(self._history.writes)
-        needs_keys = self._is_observed or (self._key_items and has_written)
+        has_written = bool(self._log.writes)
+        if not (self._is_logged or (self._keys is not None and has_written)):
+            return Snapshot()
         allows_local = (
             self._is_serializable
             and not has_written
             and self._transaction.lock.holder is None  # else it must see the last holder's writes
             and ANYTHING not in self._access.read_set
         )
-        items = [versions.CLOCK, *self._key_items, *self._object_items] if needs_keys else []
         fetches = []
         if self._seed is not None and self._cover is not None:
-            capabilities = self._session.database.capabilities
-            fetches.append(
-                fetch_item(self._seed.scan.layout, self._cover, IN_PASSING, capabilities)
-            )
-        return Snapshot([*items, *fetches], self._access if allows_local else None, fetches)
-
-    def _without_writes(self, snapshot: Snapshot, options: CallOptions) -> Flow[Outcome | None]:
-        """Return the rows of a plain read; None if that could miss a write of the transaction."""
-        history, access = self._history, self._access
-        if history.has_changed(access.read_set):
-            return None
-        try:
-            outcome = yield from _read_stored(
-                self._session, self._transaction, self._read, self._query, options, snapshot
-            )
-        except DatabaseError:
-            # The transaction may have replaced the value that the query fails for.
-            if snapshot.answered and history.has_changed(access.wide):
-                return None
-            raise
-        if self._key_items and history.writes:
-            met = access.with_keys(snapshot.results[1].check().values)
-            if history.has_changed(met):
-                return None
-        return outcome
+            layout, capabilities = self._seed.scan.layout, self._session.database.capabilities
+            fetches.append(fetch_item(layout, self._cover, IN_PASSING, capabilities))
+            self._row = self._lead.add(fetches[0])
+        return Snapshot(self._lead.items, self._access if allows_local else None, fetches)
 
     def _read(
         self, session: Session, query: Query, options: CallOptions, snapshot: Snapshot
@@ -225,61 +194,82 @@ class _Read:
 
     def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
         """Return the result as a part of the fetched row; None if it may be more. Raises NeedsServer."""
-        seed, cover, plan = self._seed, self._cover, self._prepared.completed
-        if not (seed and seed.shown and cover and isinstance(plan, ReadPlan) and plan.columns):
+        seed, cover, plan, row = self._seed, self._cover, self._prepared.completed, self._row
+        if not (
+            seed and seed.shown and cover and row and isinstance(plan, ReadPlan) and plan.columns
+        ):
             return None
         send = partial(send_read, self._session, options)
-        yield from snapshot.send(send if self._key_items else partial(send_as_one, send), ())
-        clock, place = snapshot.results[0], 1 + len(self._key_items)
+        yield from snapshot.send(partial(send_as_one, send) if self._keys is None else send, ())
+        clock = snapshot.results[0]
         if clock.error is not None or clock.values[0][1] != plan.columns.schema_version:
             return None
-        self._fetched = fetched_rows(cover, snapshot.results[place])
-        snapshot.answered = [(snapshot.items[place], snapshot.results[place])]
-        rows = [tuple([row[each] for each in seed.shown]) for row in self._fetched]
+        self._fetched = fetched_rows(cover, snapshot.results[row])
+        snapshot.answered = [(snapshot.items[row], snapshot.results[row])]
+        rows = [tuple([each[place] for place in seed.shown]) for each in self._fetched]
         return Outcome(plan.columns.described, rows, len(rows))
 
-    def _record(
-        self,
-        outcome: Outcome,
-        time: int,
-        keys: Sequence[Any],
-        snapshot: Snapshot,
-        is_changed: bool,
-        options: CallOptions,
-    ) -> None:
-        database, history, prepared = self._session.database, self._history, self._prepared
+    def _sow(self, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
+        """Keep the rows for a later write."""
+        if (seed := self._seed) is None or type(outcome.rows) is SpooledRows:
+            return
+        rows: Sequence[Row] = outcome.rows
+        if self._session.has_text_factory:
+            try:
+                check_texts(rows)
+            except OperationalError:
+                return  # the sandbox cannot hold them
+        size = step.size
+        if self._cover is not None and self._row is not None:
+            with suppress(NeedsServer):
+                rows = self._fetched or fetched_rows(self._cover, snapshot.results[self._row])
+                seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
+                size = size_of(rows)
+        self._log.add_seed(seed, self._prepared.given[0], rows, step, size)
+
+    def _add_step(
+        self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool
+    ) -> Step:
+        """Add the result to the log. Without results in the snapshot, the sandbox has given it."""
+        database, log, prepared = self._session.database, self._log, self._prepared
+        access, completed, results = self._access, prepared.completed, snapshot.results
         long_reals = not database.capabilities.has_exact_json_reals
         plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
-        is_by_key = not self._key_items and self._access.read_set != self._access.wide
-        is_whole = prepared.original.locks or is_by_key or prepared.completed.shows_implicit_rowid
-        repetition = item(plan.repetition(width, long_reals), prepared.values)
-        observation = Observation(
-            prepared.original.text,
-            self._find_access,
-            self._access,
-            keys=keys,
-            time=time,
-            rows=outcome.rows,
-            items=[*self._key_items, SpooledItem(repetition) if options.batch_rows else repetition],
-            read=partial(_repeated_rows, width),
-            follows_writes=is_changed,
-            is_ordered=plan.is_ordered,
-            is_ordinary=prepared.completed.is_ordinary,
-            is_volatile=prepared.completed.is_volatile
+        is_volatile = (
+            completed.is_volatile
             or (not options.freeze and bool(plan.calls.all))
-            or (is_changed and history.shows_volatile(self._access)),
-            is_partial=not (self._is_serializable or is_whole),
-            times=snapshot.times,
+            or (follows_writes and log.shows_volatile(access))
         )
-        if count_columns(prepared.statement) is None:  # DDL can change the names that `*` gives
-            names = item(names_query(prepared.original, width), prepared.values)
-            observation.items = [*self._key_items, names, observation.items[-1]]
-            observation.names = [name for name, _ in outcome.columns or ()]
-        if self._object_items:
-            objects = _user_objects(snapshot.results[1])
-            observation.items = [*self._object_items, *observation.items]
-            observation.read = partial(_repeated_count, objects, outcome.rows, width)
-        history.add_read(observation)
+        items = [item(plan.repetition(width, long_reals), prepared.values)]
+        read_again = partial(_repeated_rows, width)
+        if self._objects is not None:
+            objects = _user_objects(results[self._objects])
+            read_again = partial(_repeated_count, objects, outcome.rows, width)
+        step = Step(
+            prepared.original.text,
+            access,
+            [*self._lead.items[1 : self._row], *items],
+            read_again,
+            outcome.rows,
+            database.clock.read(results[0]) if results else log.read_set.latest,
+            follows_writes,
+            is_ordered=plan.is_ordered,
+            size=size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows),
+            is_repeatable=not is_volatile,
+            is_ordinary=completed.is_ordinary,
+        )
+        is_by_key = self._keys is None and access.read_set != access.wide
+        is_whole = prepared.original.locks or is_by_key or completed.shows_implicit_rowid
+        keys = results[self._keys].values if results and self._keys is not None else ()
+        log.add_read(step, keys, is_partial=not (self._is_serializable or is_whole))
+        if snapshot.times is not None:
+            log.read_set.note_file(snapshot.times)
+        return step
+
+    def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
+        if self._is_logged and any(result.error for _, result in snapshot.answered):
+            step = _answer_in(self._session, self._prepared, self._access, snapshot, follows_writes)
+            self._log.add_error(step, error)
 
 
 def _read_stored(
@@ -291,29 +281,28 @@ def _read_stored(
     snapshot: Snapshot,
 ) -> Flow[Outcome]:
     """Run a query without the writes of the transaction."""
+    log, count = transaction.log, len(snapshot.items)
     is_local = options.allows_local and session.database.local is not None
     if session.has_conflicted and (is_local or options.read_kind is not RequestKind.READ):
         # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
-        level = "weak" if transaction.history.has_used_data else "strong"
+        level = "weak" if log.has_used_data else "strong"
         options = options.replace(level=level, freshness=None, freshness_strict=False)
-    count = len(snapshot.items)
-    if count:
-        snapshot.items = [*snapshot.items, *transaction.probes()]
+    probe = transaction.probe() if count else None
+    if probe is not None:
+        snapshot.items = [*snapshot.items, probe.item]
     try:
         return (yield from reader(session, query, options, snapshot))
     finally:
-        if snapshot.answered:
-            if probed := snapshot.results[count:]:
-                transaction.confirm(probed, session.database.clock.read(snapshot.results[0]))
-            if not options.read_kind.led:
-                transaction.history.note_follower_read()
-            if snapshot.results and options.read_kind is RequestKind.READ:
-                check_version(session, snapshot.results[0])
-            if count and snapshot.results:
-                transaction.history.schemas.note_version(snapshot.results[0])
+        if snapshot.answered and not options.read_kind.led:
+            log.note_follower_read()
+        if count and snapshot.results:
+            # A local file answers no probe.
+            probed = snapshot.results[count] if snapshot.answered and probe else None
+            is_of_leader = bool(snapshot.answered) and options.read_kind is RequestKind.READ
+            take_probe(session, log, snapshot.results[0], probe, probed, is_of_leader=is_of_leader)
 
 
-def _repeated_rows(width: int, results: Sequence[Result]) -> ObservedRows:
+def _repeated_rows(width: int, results: Sequence[Result]) -> Told:
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
@@ -322,8 +311,8 @@ def _user_objects(result: Result) -> Mapping[str, Sequence[str]]:
 
 
 def _repeated_count(
-    objects: Mapping[str, Sequence[str]], told: ObservedRows, width: int, results: Sequence[Result]
-) -> ObservedRows:
+    objects: Mapping[str, Sequence[str]], told: Told, width: int, results: Sequence[Result]
+) -> Told:
     """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
     return told if _user_objects(results[0]) == objects else _repeated_rows(width, results)
 
@@ -334,10 +323,10 @@ def read_plain_in(
     """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
     statement = prepared.statement
     query = Query(prepared.original, statement, prepared.values)
-    find_access = _access_of_plain(transaction, statement)
-    snapshot = Snapshot(() if find_access is None else [versions.CLOCK])
-    is_changed = transaction.history.changes_schema or bool(
-        transaction.history.writes and sees_writes(statement)
+    access = _access_of_plain(transaction.log, statement, prepared.schema)
+    snapshot = Snapshot(() if access is None else [versions.CLOCK])
+    is_changed = transaction.log.changes_schema or bool(
+        transaction.log.writes and sees_writes(statement)
     )
     if is_changed:
         transaction.dry_runs.note_cause(
@@ -350,51 +339,36 @@ def read_plain_in(
         outcome = yield from _read_stored(
             session, transaction, read_plain, query, options, snapshot
         )
-    if find_access is not None:
-        transaction.history.add_read(
-            _answer_in(session, transaction, prepared, find_access, snapshot, is_changed)
-        )
+    if access is not None:
+        transaction.log.add_read(_answer_in(session, prepared, access, snapshot, is_changed))
     return outcome
 
 
-def _access_of_plain(transaction: Transaction, statement: Statement) -> FindAccess | None:
+def _access_of_plain(log: Log, statement: Statement, schema: Schema | None) -> Access | None:
     """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
-    if transaction.history.isolation is not Isolation.SERIALIZABLE:
+    if log.isolation is not Isolation.SERIALIZABLE:
         return None
     if shows_schema(statement):
-        return lambda _: ONLY_SCHEMA
+        return ONLY_SCHEMA
     match statement.tree:
         case tree.Pragma(name) as pragma if name.folded == "foreign_key_check":
             # The cached schema may lack a table, and has none of the transaction's own DDL.
-            if pragma.argument is None or transaction.history.changes_schema:
-                return lambda _: UNKNOWN
-            return partial(access_of_key_check, pragma.argument)
+            if pragma.argument is None or log.changes_schema:
+                return UNKNOWN
+            return access_of_key_check(pragma.argument, schema)
     return None
 
 
 def _answer_in(
-    session: Session,
-    transaction: Transaction,
-    prepared: Prepared,
-    find_access: FindAccess,
-    snapshot: Snapshot,
-    is_changed: bool,
-) -> Observation:
-    """Return an error or the rows of a PRAGMA as an observation, which the same statements can repeat."""
+    session: Session, prepared: Prepared, access: Access, snapshot: Snapshot, follows_writes: bool
+) -> Step:
+    """Return an error or the rows of a PRAGMA as a step, which the same statements can run again."""
     items, results = zip(*snapshot.answered, strict=True)
-    return Observation(
-        prepared.original.text,
-        find_access,
-        find_access(prepared.schema),
-        (),
-        session.database.clock.read(snapshot.results[0]),
-        _errors_or_rows(results),
-        items,
-        _errors_or_rows,
-        follows_writes=is_changed,
-    )
+    time = session.database.clock.read(snapshot.results[0])
+    told = _errors_or_rows(results)
+    return Step(prepared.original.text, access, items, _errors_or_rows, told, time, follows_writes)
 
 
-def _errors_or_rows(results: Sequence[Result]) -> ObservedRows:
+def _errors_or_rows(results: Sequence[Result]) -> Told:
     errors = [(result.error,) for result in results if result.error is not None]
     return errors or [*map(tuple, results[-1].values)]

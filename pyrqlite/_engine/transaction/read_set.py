@@ -1,115 +1,202 @@
-"""A read set that any request can check in passing."""
+"""The read set of a transaction: the regions of all its steps, and the one time at which these hold."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+import enum
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
+from pyrqlite import _clock
 from pyrqlite._engine.transaction import versions
-from pyrqlite._plan.regions import EVERYTHING, Region
+from pyrqlite._engine.transaction.steps import Step
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Item, Result
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
 # The server then scans all buckets of each.
 _MOST_LISTED = 64
+# With more regions a commit would take longer than an occasional refusal.
+_MOST_ASSERTED = 5_000
+
+
+class Reliance(enum.IntEnum):
+    """What rests on the regions of a step, and so when a doubt about it has to be settled."""
+
+    # Nothing yet: they are those of fetched rows. Before a result shows these.
+    WATCHED = 0
+    # The success of an INSERT: a key is free, or a parent exists. The commit would fail by itself. But until
+    # then the program would see its new user with the orders of another one of that name.
+    ASSUMED = 1
+    # A result. Before the commit, which asserts them.
+    SHOWN = 2
+
+
+class Probe(NamedTuple):
+    """The query for the regions that are newer, and the state of the read set when it was made."""
+
+    item: Item
+    additions: int
+    latest: int
 
 
 class ReadSet:
-    """Regions, each with the time at which it was read.
+    """All steps that are not in doubt hold at `time`.
 
-    Send `probe()` in the snapshot of a read, give its result to `confirm`, and `add` the regions of the read.
-    Unless the set `is_consistent` then, the reads together may show a state that never existed.
+    A request takes a `probe()` into its snapshot, and gives the result to `advance`. That puts the steps of newer
+    regions in doubt, and moves the time. To run a step again `settle`s its doubt.
     """
 
     def __init__(self) -> None:
-        self.times: dict[Region, int] = {}
-        # The regions of fetched rows, of which the program may not have seen anything, and the newer ones.
-        self.watched: dict[Region, int] = {}
-        self.outdated: set[Region] = set()
-        # The regions of premises, and the newer ones.
-        self.assumed: dict[Region, int] = {}
-        self.doubted: set[Region] = set()
+        self.time: int | None = None
+        # The time of the latest result. If it is later than `time`, the results may show a state that never was.
+        self.latest = 0
+        # When the first result was shown, by `_clock.now`.
+        self.began: float | None = None
+        # The versions that a local file has shown. Its node may have missed a write, and have a later clock.
+        self.in_file: dict[Region, int] = {}
+        self._readers: dict[Region, dict[Step, Reliance]] = {}
+        self._shown: set[Region] = set()
+        self._doubted: tuple[dict[Step, None], ...] = ({}, {}, {})  # by their reliance
+        self._additions = 0
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
         self._new_regions: list[Region] = []  # whose partitions are not among these yet
-        self._valid_until = 0  # no region has changed between its own time and this one
-        self._last_read = 0
-        self._unprobed: int | None = None  # the oldest time of the premises since the last probe
-
-    @property
-    def is_consistent(self) -> bool:
-        """Whether all reads are known to hold at one moment."""
-        return self._valid_until >= self._last_read
+        self._assumed_since: int | None = None  # the oldest time of what no probe has asked for yet
 
     @property
     def is_empty(self) -> bool:
         """Whether a probe would ask for nothing."""
-        return not (self.times or self.watched or self.assumed)
+        return not self._readers
 
-    def is_current(self, time: int) -> bool:
-        """Return whether a read at this time is known to hold at the time of the latest one."""
-        return max(time, self._valid_until) >= self._last_read
+    @property
+    def has_one_time(self) -> bool:
+        """Whether no result is later than `time`."""
+        return self.time is None or self.time >= self.latest
 
-    def add(self, regions: Mapping[Region, int], time: int) -> None:
-        """Add the regions of a read at this time. A region keeps the earliest of its versions."""
-        self._valid_until = min(self._valid_until, time) if self.times or self.watched else time
-        self._last_read = max(self._last_read, time)
-        self._note(self.times, regions)
+    def has_shown(self, region: Region) -> bool:
+        """Return whether a result rests on a region."""
+        return region in self._shown
 
-    def watch(self, regions: Iterable[Region], time: int) -> None:
-        """Have probes ask for the regions of rows that a read at this time has brought."""
-        self._note(self.watched, dict.fromkeys(regions, time))
+    def steps(self, reliance: Reliance) -> list[Step]:
+        """Return the steps on which at least so much rests."""
+        return [
+            step for step, each in self._readers.get(EVERYTHING, {}).items() if each >= reliance
+        ]
 
-    def rely_on(self, regions: Mapping[Region, int]) -> None:
-        """Add the regions of watched rows, of which the program has now seen something."""
-        if not self.outdated.isdisjoint(regions):
-            self._valid_until = min(self._valid_until, *regions.values())
-        self._note(self.times, regions)
+    # Regions
 
-    def assume(self, regions: Iterable[Region], time: int) -> None:
-        """Have probes ask for the regions of a premise that holds at this time."""
-        self._note(self.assumed, dict.fromkeys(regions, time))
-        self._unprobed = time if self._unprobed is None else min(self._unprobed, time)
+    def add(self, step: Step, regions: Iterable[Region], reliance: Reliance) -> None:
+        """Add the regions of a step that holds at its own time."""
+        if reliance is not Reliance.ASSUMED:
+            self.time = step.time if self.time is None else min(self.time, step.time)
+            self.latest = max(self.latest, step.time)
+        elif self._assumed_since is None or step.time < self._assumed_since:
+            self._assumed_since = step.time
+        self.rely_on(step, regions, reliance)
 
-    def reassume(self, regions: Collection[Region], time: int) -> None:
-        """Note that all premises of these regions were looked at again, at this time."""
-        self.assumed.update(dict.fromkeys(regions, time))
-        self.doubted.difference_update(regions)
-
-    def _note(self, times: dict[Region, int], regions: Mapping[Region, int]) -> None:
-        for region, version in regions.items():
-            if region not in times:
+    def rely_on(self, step: Step, regions: Iterable[Region], reliance: Reliance) -> None:
+        """Add regions of a step that holds at the time of the read set, or is in doubt."""
+        self._additions += 1
+        for region in (EVERYTHING, *regions):
+            if (readers := self._readers.get(region)) is None:
+                self._readers[region] = {step: reliance}
                 self._new_regions.append(region)
-                times[region] = version
-            elif version < times[region]:
-                times[region] = version
+            elif readers.get(step, -1) < reliance:
+                readers[step] = reliance
+            if reliance is Reliance.SHOWN:
+                self._shown.add(region)
+        if reliance is Reliance.SHOWN:
+            step.seen_at = step.seen_at or _clock.now()
+            self.began = self.began or step.seen_at
+        if self.is_doubted(step):
+            self._doubted[reliance][step] = None
 
-    def renew(self, region: Region, time: int) -> None:
-        """Note that all reads of a region have been repeated at this time."""
-        self.times[region] = time
+    def lacking(self, step: Step, regions: Iterable[Region]) -> list[Region]:
+        """Return those of these regions that a step does not have yet."""
+        return [region for region in regions if step not in self._readers.get(region, ())]
 
-    def probe(self) -> Item:
-        """Return the query for what has changed since the set was last confirmed."""
-        since = self._valid_until
-        if self._unprobed is not None:
-            since = min(since, self._unprobed)
-        if max(len(self.times), len(self.watched), len(self.assumed)) <= _MOST_LISTED:
-            regions = [*self.times | self.watched | self.assumed]
-            if len(regions) <= _MOST_LISTED:
-                return versions.changed_regions(since, regions)
-        self._partitions.update(region.partition_range for region in self._new_regions)
-        self._new_regions.clear()
-        return versions.changed_partitions(since, self._partitions)
+    def note_file(self, times: Mapping[str, int]) -> None:
+        """Have the commit assert the versions that a local file has shown."""
+        for name, version in times.items():
+            if name != ANYTHING:
+                self.in_file.setdefault(Region(name), version)
 
-    def confirm(self, result: Result, time: int) -> list[Region]:
-        """Take the result of `probe` at this time, and return the regions that are newer than their reads."""
-        if result.error is not None:  # there is no version table yet
-            return []
-        if time < self._last_read:  # a restore, or a node that lags
-            self.outdated.add(EVERYTHING)
-            return [EVERYTHING]
-        self._unprobed = None
-        self.outdated.update(name for name, n in result.values if n > self.watched.get(name, n))
-        self.doubted.update(name for name, n in result.values if n > self.assumed.get(name, n))
-        newer = [Region(name) for name, n in result.values if n > self.times.get(name, n)]
-        if not newer:
-            self._valid_until = max(self._valid_until, time)
-        return newer
+    def forget_file(self) -> None:
+        """Note that the reads of a local file run again at the leader."""
+        self.in_file = {}
+
+    def merge(self, step: Step) -> None:
+        """Let one step have the regions of all, which are then not kept."""
+        step.time, alone = self.time or 0, {step: Reliance.SHOWN}
+        self._doubted = {}, {}, {step: None} if any(self._doubted) else {}
+        self._readers = {region: {**alone} for region in self._readers}
+
+    def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
+        """Return the regions that the commit asserts, each with the time of which it must not be newer."""
+        regions = self._shown
+        if len(regions) > _MOST_ASSERTED and not is_exact:
+            regions = {ANYTHING, EVERYTHING}
+        return dict.fromkeys(regions, self.time or 0) | self.in_file
+
+    # Doubts
+
+    def doubted(self, reliance: Reliance) -> list[Step]:
+        """Return the steps in doubt on which at least so much rests. One may be there twice."""
+        return [step for each in self._doubted[reliance:] for step in each]
+
+    def has_doubts(self, reliance: Reliance) -> bool:
+        """Return whether there are `doubted` steps."""
+        return any(self._doubted[reliance:])
+
+    def is_doubted(self, step: Step) -> bool:
+        """Return whether a step may have another result now."""
+        watched, assumed, shown = self._doubted
+        return step in watched or step in assumed or step in shown
+
+    def doubt_all(self, *, only_repeatable: bool = False) -> None:
+        """Put all steps in doubt."""
+        for step, reliance in self._readers.get(EVERYTHING, {}).items():
+            if step.is_repeatable or not only_repeatable:
+                self._doubted[reliance][step] = None
+
+    def settle(self, steps: Iterable[Step], time: int) -> None:
+        """Note that these steps have run again at the time of the last `advance`."""
+        now = _clock.now()
+        for step in steps:
+            step.time, step.seen_at = time, now
+            for each in self._doubted:
+                each.pop(step, None)
+
+    def settle_assumed(self, time: int) -> None:
+        """Note that all writes have succeeded in a dry run at the time of the last `advance`."""
+        _, assumed, shown = self._doubted
+        steps = (step for step in assumed if step.follows_writes and not step.is_local)
+        self.settle([step for step in steps if step not in shown], time)
+
+    def probe(self) -> Probe:
+        """Return the query for the regions that are newer than the time."""
+        since = min(
+            (each for each in (self.time, self._assumed_since) if each is not None), default=0
+        )
+        if len(self._readers) <= _MOST_LISTED:
+            query = versions.changed_regions(since, [*self._readers])
+        else:
+            self._partitions.update(region.partition_range for region in self._new_regions)
+            self._new_regions.clear()
+            query = versions.changed_partitions(since, self._partitions)
+        return Probe(query, self._additions, self.latest)
+
+    def advance(self, probe: Probe, result: Result, time: int) -> None:
+        """Take the result of a probe from a snapshot of this time. Without a version table the time is 0."""
+        if time < probe.latest:  # a restore has put the clock back
+            self.doubt_all()
+            self.latest = time
+        elif time:
+            for name, version in result.check().values:
+                for step, reliance in self._readers.get(name, {}).items():
+                    if version > step.time:
+                        self._doubted[reliance][step] = None
+        self.latest = max(self.latest, time)
+        if probe.additions == self._additions:
+            self.time, self._assumed_since = time, None
+        elif self.time is not None:  # another task has added what the probe did not ask for
+            self.time = min(self.time, time)

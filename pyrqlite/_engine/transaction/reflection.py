@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite._engine.outcome import Outcome
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.transaction.dry_run_cost import DryRunCost
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.transaction.log import Log
 from pyrqlite._engine.transaction.mode import Isolation
 from pyrqlite._engine.transaction.steps import Write
 from pyrqlite._plan.overrides import operations_in
@@ -36,14 +36,12 @@ _ROOTPAGE = 3  # the number of this column
 _DRY_RUNS_BEFORE_COPY = 10
 
 
-def can_reflect(
-    history: History, cost: DryRunCost, prepared: Prepared, capabilities: Capabilities
-) -> bool:
+def can_reflect(log: Log, cost: DryRunCost, prepared: Prepared, capabilities: Capabilities) -> bool:
     """Return whether a copy should answer a statement: it shows only the schema, and any SQLite shows the same."""
-    if not history.changes_schema or cost.count < _DRY_RUNS_BEFORE_COPY:
+    if not log.changes_schema or cost.count < _DRY_RUNS_BEFORE_COPY:
         return False
     # ANALYZE makes tables without DDL. At READ COMMITTED each statement has to see the DDL of others.
-    if history.has_pragma or history.isolation is not Isolation.SERIALIZABLE:
+    if log.has_pragma or log.isolation is not Isolation.SERIALIZABLE:
         return False
     node = prepared.frozen.tree
     if isinstance(node, tree.Pragma):
@@ -66,11 +64,11 @@ class Reflection:
         self._last_ddl: Write | None = None
         self._sqlite: apsw.Connection | None = None  # None if it cannot make the same objects
 
-    def is_current(self, history: History) -> bool:
+    def is_current(self, log: Log) -> bool:
         """Return whether it was loaded after the latest DDL."""
-        return self._last_ddl is history.last_ddl
+        return self._last_ddl is log.last_ddl
 
-    def load(self, history: History, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
+    def load(self, log: Log, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
         """Make a copy from the result of OBJECTS."""
         copy = empty_copy(encoding)
         copy.connection.pragma("writable_schema", True)  # for sqlite_sequence and sqlite_stat1
@@ -78,7 +76,7 @@ class Reflection:
             if sql is not None:
                 copy.accepts(sql)  # it fails for tables that an earlier statement has made too
         is_same = copy.connection.execute(OBJECTS).fetchall() == [*objects]
-        self._sqlite, self._last_ddl = copy.connection if is_same else None, history.last_ddl
+        self._sqlite, self._last_ddl = copy.connection if is_same else None, log.last_ddl
 
     def answer(self, prepared: Prepared) -> Outcome | None:
         """Return the result of a statement that it `can_reflect`; None if only the server knows it."""

@@ -9,17 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import islice
 
-from pyrqlite._engine.dry_run import dry_run
 from pyrqlite._engine.outcome import PendingRowid
+from pyrqlite._engine.request import SqlRequest
 from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import ObservedRows, Write
+from pyrqlite._engine.transaction.digest import Told
+from pyrqlite._engine.transaction.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
 from pyrqlite._plan.counts import NO_ROWID, set_rowid
 from pyrqlite._protocol.messages import Result
 from pyrqlite._transport.io import Flow
-
-BEGIN_TRIAL = "SAVEPOINT _pyrqlite_trial"
-END_TRIAL = ("ROLLBACK TO _pyrqlite_trial", "RELEASE _pyrqlite_trial")
 
 
 def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
@@ -27,34 +24,30 @@ def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
     transaction = session.transaction
     if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
         return
-    history = transaction.history
-    place = next((n for n, each in enumerate(history.writes) if each.rowid is pending), None)
+    log = transaction.log
+    place = next((n for n, each in enumerate(log.writes) if each.rowid is pending), None)
     if place is None:
         return
-    if history.isolation is not Isolation.SERIALIZABLE and any(
-        savepoint.writes > place for savepoint in history.savepoints
-    ):
-        return  # ROLLBACK TO would keep the write, and drop the observation
     transaction.check_usable()
-    write = history.writes[place]
+    write = log.writes[place]
     if write.is_deferred:
-        history.deferred.end()
-    after = [item for each in history.writes[:place] for item in each.dry_run_items]
-    lead = [BEGIN_TRIAL, *set_rowid()]
-    items = [*lead, *write.items, *END_TRIAL, "SELECT last_insert_rowid()"]
-    found = yield from dry_run(session, [*after, *items], has_keys_off=history.has_keys_off)
-    transaction.check_usable()
-    earlier, own = found.results[: len(after)], found.results[len(after) :]
-    if error := history.failure_in([*earlier, *own[len(lead) :]]):
-        yield from transaction.abort(error)
-        raise error
-    observation = write.observation(found.time, items, _last_row, own, follows_writes=True)
-    observation.is_wide = True
-    write.trials += (observation,)
-    history.observe(observation)
+        log.deferred.end()
+    request = SqlRequest()
+    request.extend([BEGIN_UNDONE, *set_rowid()])
+    own = request.extend(write.items)
+    request.extend([*END_UNDONE, "SELECT last_insert_rowid()"])
+    found = yield from transaction.run_after_writes(request.items, log.writes[:place])
+    for result in found.results[own]:
+        if result.error is not None:
+            yield from transaction.abort(error := write.failure(result.error))
+            raise error
+    told = _last_row(found.results)
+    step = Step(write.statement, write.access, request.items, _last_row, told, found.time, True)
+    write.rowid_step = step
+    log.add_result(step, is_wide=True)
     if transaction.shows_one_state():
-        yield from transaction.check_consistent()
-    [(rowid,)] = _last_row(own)
+        yield from transaction.abort_on_conflict(transaction.check_consistent())
+    [(rowid,)] = told
     pending.resolve(None if rowid == NO_ROWID else rowid)
 
 
@@ -75,7 +68,7 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
             return
 
 
-def _last_row(results: Sequence[Result]) -> ObservedRows:
+def _last_row(results: Sequence[Result]) -> Told:
     return [tuple(results[-1].check().values[0])]
 
 
@@ -97,7 +90,7 @@ def note_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
             is_counted = any(result.rows_affected for result in results[start:end])
             if rowid == NO_ROWID:
                 pending.resolve(None)
-            elif not pending.is_ambiguous and (is_counted or write.is_observed):
+            elif not pending.is_ambiguous and (is_counted or write.has_result):
                 pending.resolve(rowid)
             elif not pending.is_ambiguous:
                 pending.resolve(None)

@@ -10,34 +10,39 @@ A rollback leads from any status to ENDED.
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
 from typing import TypeVar
 
 from pyrqlite._cluster.names import ClusterMovedError
 from pyrqlite._engine.dry_run import DryRun, dry_run
-from pyrqlite._engine.schema import check_version, schema_after
+from pyrqlite._engine.request import SqlRequest
+from pyrqlite._engine.schema import schema_after
 from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.commit import Commit, make_consistent
+from pyrqlite._engine.transaction.answers import take_probe
+from pyrqlite._engine.transaction.commit import Commit
 from pyrqlite._engine.transaction.dry_run_cost import DryRunCost
-from pyrqlite._engine.transaction.history import History
 from pyrqlite._engine.transaction.lock_queue import named_lock
 from pyrqlite._engine.transaction.locks import Lock
+from pyrqlite._engine.transaction.log import Log
 from pyrqlite._engine.transaction.migration import Migration
 from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.read_set import Probe, Reliance
 from pyrqlite._engine.transaction.reflection import Reflection
-from pyrqlite._engine.transaction.steps import Write, conflict
+from pyrqlite._engine.transaction.steps import Step, Write
+from pyrqlite._engine.transaction.validate import has_doubts, validate
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.regions import Region
 from pyrqlite._plan.syntax import only_adds
 from pyrqlite._plan.workspace.covers import NeedsServer
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
+    DatabaseError,
     Error,
     NotSupportedError,
     OperationalError,
@@ -78,7 +83,9 @@ class Transaction:
         self.error: Exception | None = None
         # How often its commit has met something newer.
         self.conflicts = 0
-        self.history = History(isolation)
+        self.log = Log(isolation)
+        # What gives results without the server, from the first write on.
+        self.workspace: Workspace | None = None
         self.lock = Lock(session)
         # The schema after its own DDL, if that is known.
         self.schema: Schema | None = None
@@ -97,7 +104,7 @@ class Transaction:
     @property
     def status(self) -> Status:
         """Where it is in its life."""
-        if self._status is Status.ACTIVE and not self.is_explicit and self.history.is_empty:
+        if self._status is Status.ACTIVE and not self.is_explicit and self.log.is_empty:
             return Status.IDLE
         return self._status
 
@@ -109,8 +116,8 @@ class Transaction:
     @property
     def has_only_read(self) -> bool:
         """Whether it began by itself, and has neither written nor failed."""
-        history = self.history
-        return not (self.is_explicit or history.writes or history.savepoints or self.error)
+        log = self.log
+        return not (self.is_explicit or log.writes or log.savepoints or self.error)
 
     # Begin
 
@@ -124,7 +131,7 @@ class Transaction:
         """
         cls.drop_refused(session)
         if (old := session.transaction) is not None:
-            if old.is_explicit or old.history.writes or old.history.savepoints:
+            if old.is_explicit or old.log.writes or old.log.savepoints:
                 raise OperationalError("cannot start a transaction within a transaction")
             old.check_usable()
             old.discard()
@@ -154,7 +161,7 @@ class Transaction:
 
         With the levels of `sqlite3` only a write begins one. That then goes on with this one.
         """
-        if self.history.is_empty and not self.history.checks_keys:
+        if self.log.is_empty and not self.log.checks_keys:
             self.is_explicit = False
 
     @staticmethod
@@ -210,7 +217,7 @@ class Transaction:
             self.discard()
 
     def _commit(self) -> Flow[None]:
-        commit = Commit(self._session, self.history, self.lock)
+        commit = Commit(self._session, self.log, self.workspace, self.lock)
         self._status = Status.COMMITTING
         is_lost = False
         try:
@@ -248,7 +255,7 @@ class Transaction:
         """
         if isinstance(self.error, SerializationError):
             self._note_conflict(self.error)
-        elif self.history.has_used_data:  # it was the next one; a pool's ping is not
+        elif self.log.has_used_data:  # it was the next one; a pool's ping is not
             self._session.has_conflicted = self._session.has_failed_write = False
         self.discard()
 
@@ -256,9 +263,20 @@ class Transaction:
         """End the transaction, and learn nothing from it for the next one."""
         self._status = Status.ENDED
         self.lock.abandon()
-        self.history.attach(None)
+        self._close_workspace()
         if self._session.transaction is self:
             self._session.transaction = None
+
+    def _close_workspace(self) -> None:
+        workspace, self.workspace = self.workspace, None
+        if workspace is not None:
+            workspace.close()
+
+    def begin_again(self) -> None:
+        """Forget the first statement, of which the program has not been told. Locks and savepoints stay."""
+        self._close_workspace()
+        self.log = self.log.without_statements()
+        self.schema = self._earlier_schema = None
 
     def abort(self, error: Exception) -> Flow[None]:
         """Let the transaction fail, and release its lock: nobody need wait for the rollback."""
@@ -283,26 +301,28 @@ class Transaction:
     def savepoint(self, name: str) -> None:
         """Set a savepoint."""
         with self._failing_if_interrupted():
-            self.history.savepoint(name)
+            self.log.savepoint(name)
 
     def release(self, name: str) -> Flow[None]:
         """Remove a savepoint and those after it. If it has begun the transaction, commit."""
         with self._failing_if_interrupted():
-            self.history.release(name)
-        if self._ends_with_release and not self.history.savepoints:
+            self.log.release(name)
+        if self._ends_with_release and not self.log.savepoints:
             yield from self.commit()
 
     def rollback_to(self, name: str) -> None:
         """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
         with self._failing_if_interrupted():
-            self.history.rollback_to(name)
+            undone = self.log.rollback_to(name)
+            if self.workspace is not None:
+                self.workspace.note_undone(undone)
             self.schema = self._earlier_schema = None
-            if (ddl := self.history.last_ddl) is not None:
+            if (ddl := self.log.last_ddl) is not None:
                 self.schema = ddl.schema_after
 
     @contextmanager
     def _failing_if_interrupted(self) -> Iterator[None]:
-        """Fail after an error of a signal handler: the history may have followed, and the workspace not."""
+        """Fail after an error of a signal handler: a part of the statement may have happened."""
         try:
             yield
         except Error:
@@ -316,7 +336,7 @@ class Transaction:
     def check_usable(self) -> None:
         """Raise OperationalError if the transaction has failed or ended."""
         if self._status is Status.FAILED and isinstance(self.error, ClusterMovedError):
-            if not (self.is_explicit or self.history.writes or self.history.savepoints):
+            if not (self.is_explicit or self.log.writes or self.log.savepoints):
                 self._status = Status.REFUSED  # a program that only reads never rolls back
             raise self.error
         if self._status is Status.FAILED:
@@ -335,60 +355,33 @@ class Transaction:
         A transaction that began by itself may only read and never commit. It must not fail for that, unless it
         is inside a block, which is a savepoint there.
         """
-        is_asked_for = self.is_explicit or bool(self.history.savepoints)
-        return is_asked_for and self.history.isolation is Isolation.SERIALIZABLE
+        is_asked_for = self.is_explicit or bool(self.log.savepoints)
+        return is_asked_for and self.log.isolation is Isolation.SERIALIZABLE
 
     def accepts_follower(self) -> bool:
         """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
         return (
-            self.history.isolation is Isolation.SERIALIZABLE
+            self.log.isolation is Isolation.SERIALIZABLE
             and self.lock.holder is None  # else it must see the last holder's writes
             and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
         )
 
-    def probes(self) -> list[Item]:
+    def probe(self) -> Probe | None:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
-        read_set = self.history.read_set
-        return (
-            [read_set.probe()]
-            if read_set.watched or (not read_set.is_empty and self.shows_one_state())
-            else []
-        )
+        read_set = self.log.read_set
+        has_covers = self.workspace is not None and self.workspace.covers.steps
+        is_useful = has_covers or (not read_set.is_empty and self.shows_one_state())
+        return read_set.probe() if is_useful else None
 
-    def confirm(self, results: Sequence[Result], time: int) -> None:
-        """Take the results of `probes`, from a snapshot of this time."""
-        for result in results:
-            self.history.read_set.confirm(result, time)
+    def check_consistent(self, reliance: Reliance = Reliance.SHOWN) -> Flow[None]:
+        """Raise SerializationError if what was read was never the state of the database."""
+        log, workspace = self.log, self.workspace
+        if has_doubts(log, workspace, reliance) or not log.read_set.has_one_time:
+            yield from validate(self._session, log, workspace, reliance=reliance)
 
-    def advance(self, results: Sequence[Result], time: int) -> None:
-        """Do as `confirm`, for a snapshot of which the program learns something.
-
-        A new key or the success of a write rests on no region, but may contradict an earlier result. So those
-        have to hold at this time too.
-        """
-        self.confirm(results, time)
-        if self.shows_one_state():
-            self.history.read_set.add({}, time)
-
-    def check_consistent(self) -> Flow[None]:
-        """Abort and raise SerializationError if what was read was never the state of the database."""
-        if not self.history.is_consistent:
-            try:
-                yield from make_consistent(self._session, self.history)
-            except SerializationError as error:
-                yield from self.abort(error)
-                raise
-
-    def check_premises(self) -> Flow[None]:
-        """Raise SerializationError if others are known to have made an earlier INSERT impossible."""
-        broken = yield from self.history.premises.take_broken(self._session)
-        for premise in broken:
-            if premise.statement is not None and not premise.needs_dry_run:
-                raise conflict(premise.statement, frozenset())
-        if any(premise.needs_dry_run for premise in broken):
-            yield from self.run_after_writes([])  # it raises if the INSERT fails now
-        if broken and self.history.workspace is not None:
-            yield from self.history.workspace.refresh()  # REPLACE, say, succeeds all the same
+    def validate(self, steps: Iterable[Step]) -> Flow[int]:
+        """Run these steps again, and all in doubt. Raises SerializationError if a result has changed."""
+        return validate(self._session, self.log, self.workspace, steps)
 
     def lock_name(self, name: str) -> Flow[None]:
         """Wait for a lock that the program has named."""
@@ -398,22 +391,22 @@ class Transaction:
 
     def begin_migration(self) -> None:
         """Treat the rest of the transaction as a migration, which nobody runs again after a conflict."""
-        self.migration = self.migration or Migration(self.history)
+        self.migration = self.migration or Migration(self.log)
 
     def hold_for(self, plan: Plan) -> Flow[None]:
         """Make other writers wait if this is a migration, and its next statement needs that."""
-        before = self.history.schemas.latest
+        before = self.log.schema.base
         if self.migration is None or before is None or self.lock.has_hold:
             return
         if self.migration.needs_hold(plan, before):
             yield from self.lock.lease()
-            if self.history.workspace is not None:  # it lacks what others have written until now
-                yield from self.abort_on_conflict(self.history.workspace.refresh())
+            if self.workspace is not None:  # it lacks what others have written until now
+                yield from self.validate(self.workspace.covers.leave_follower())
 
     def add(self, write: Write) -> None:
         """Append a write."""
         self.check_usable()
-        self.history.add_write(write)
+        self.log.add_write(write)
         if write.definition is not None:
             if self.schema is not None:
                 self._earlier_schema, self._added_names = self.schema, set()
@@ -422,46 +415,49 @@ class Transaction:
                 self._earlier_schema = None
             self.schema = write.schema_after
 
-    def workspace(self, schema: Schema | None) -> Workspace:
+    def workspace_for(self, schema: Schema | None) -> Workspace:
         """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
         self.check_usable()
-        if self.history.changes_schema:
-            schema = self.history.schemas.latest  # the workspace begins without the DDL
+        if self.log.changes_schema:
+            schema = self.log.schema.base  # the workspace begins without the DDL
         if schema is None:
             raise NeedsServer("the user may not read the schema")
         if self._session.has_failed_write:
             raise NeedsServer("a write of the last transaction has failed at its commit")
-        if (workspace := self.history.workspace) is None:
-            workspace = Workspace(self._session, self.history, schema)
-            self.history.attach(workspace)
+        workspace = self.workspace = self.workspace or Workspace(self._session, self.log, schema)
         workspace.check_schema(schema)
+        workspace.raise_limits(self.dry_runs.rows)
         return workspace
 
-    def run_after_writes(self, items: Sequence[Item]) -> Flow[DryRun]:
-        """Return the results of `items` in a dry run after the writes so far.
+    def run_after_writes(
+        self, items: Sequence[Item], writes: Sequence[Write] | None = None
+    ) -> Flow[DryRun]:
+        """Return the results of `items` in a dry run after the writes so far, or after these.
 
         If one of those fails now, or has another result than it had, this aborts and raises.
         """
-        self.dry_runs.add(self.history.writes)
-        earlier = self.history.dry_run_items
-        probes = self.probes()
-        found = yield from dry_run(
-            self._session, [*probes, *earlier, *items], has_keys_off=self.history.has_keys_off
-        )
-        check_version(self._session, found.clock)
-        self.history.schemas.note_version(found.clock)
-        self.advance(found.results[: len(probes)], found.time)
-        found = found._replace(results=found.results[len(probes) :])
+        session, log = self._session, self.log
+        earlier = log.writes if writes is None else writes
+        self.dry_runs.add(earlier)
+        request, probe = SqlRequest(), self.probe()
+        probed = None if probe is None else request.add(probe.item)
+        places = [(write, request.extend(write.dry_run_items)) for write in earlier]
+        asked = request.extend(items)
+        clock, results = yield from dry_run(session, request.items, has_keys_off=log.has_keys_off)
+        time = take_probe(session, log, clock, probe, None if probed is None else results[probed])
         self.check_usable()
-        error = self.history.failure_in(found.results) or self.history.change_in(found.results)
-        if error is not None:
+        try:
+            for write, place in places:
+                write.check(results[place])
+        except DatabaseError as error:
             yield from self.abort(error)
-            raise error
-        self.history.premises.note_dry_run(found.time)
-        return found._replace(results=found.results[len(earlier) :])
+            raise
+        if probe is not None and writes is None:
+            log.read_set.settle_assumed(time)
+        return DryRun(clock, results[asked])
 
     def abort_on_conflict(self, flow: Flow[T]) -> Flow[T]:
-        """Run a flow of the workspace."""
+        """Run a flow that may validate, outside of a statement."""
         try:
             return (yield from flow)
         except SerializationError as error:
@@ -487,10 +483,10 @@ class Transaction:
         """Return the schema after the DDL of the transaction."""
         if self.schema is None:
             with suppress(NeedsServer):
-                workspace = self.workspace(self.history.schemas.latest)
+                workspace = self.workspace_for(self.log.schema.base)
                 self.schema = yield from self.abort_on_conflict(workspace.own_schema())
         if self.schema is None:
             self.schema = yield from schema_after(
-                self._session, self.history.dry_run_items, has_keys_off=self.history.has_keys_off
+                self._session, self.log.dry_run_items, has_keys_off=self.log.has_keys_off
             )
         return self.schema

@@ -65,6 +65,7 @@ def _note_template(write_set: str) -> str:
 
 
 _ERROR_TAG = "pyrqlite:"
+_SCHEMA_ERRORS = (f"{_ERROR_TAG}definitions'", f"{_ERROR_TAG}{SCHEMA}'")
 _NOTE = _note_template("?2")
 # ?4 is the prefix of the table's partition by key. The region of the new row is appended to the write set.
 _NOTE_INSERTED = _note_template(
@@ -119,12 +120,6 @@ _RAISE_WATERMARK = one_line(f"""
 # Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
 # lock from its start.
 KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")
-_NEWER = one_line(f"""
-    SELECT name FROM temp.json_each(?1) AS seen CROSS JOIN {VERSIONS} ON name = key WHERE n > seen.value
-    -- A restore has put the clock back, and no write has noted that yet.
-    UNION SELECT column1 FROM (VALUES ('{EVERYTHING}'), ('{SCHEMA}'))
-    WHERE coalesce(({TIME}), 0) < ?2
-""")
 END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
 _HOLD_MICROSECONDS = 1_000_000
 
@@ -207,8 +202,8 @@ def assert_schema(expected: Fingerprint) -> Item:
 
 
 def is_old_schema(error: str | None) -> bool:
-    """Return whether an `assert_schema` has failed."""
-    return error is not None and f"{_ERROR_TAG}definitions" in error
+    """Return whether an `assert_schema` has failed, or a `check_and_note` because of newer DDL."""
+    return error is not None and error.endswith(_SCHEMA_ERRORS)
 
 
 def raise_watermark(clock: Clock) -> Item:
@@ -270,14 +265,6 @@ def times_of(names: Sequence[str]) -> Item:
 def is_latest(now: int) -> Item:
     """Return the statement that affects one row if the clock shows exactly `now`, and changes nothing."""
     return item(f"UPDATE {VERSIONS} SET n = n WHERE name = '{_CLOCK_NAME}' AND n = ?", [now])
-
-
-def newer_names(observed: Mapping[Region, int], last_read: int = 0) -> Item:
-    """Return the query for the regions in `observed` that have a newer version.
-
-    All have one if the clock is behind `last_read`. `observed` has only the earliest time of each region.
-    """
-    return [_NEWER, _json_object(observed), max(last_read, *observed.values())]
 
 
 def changed_regions(time: int, regions: Sequence[Region]) -> Item:

@@ -9,21 +9,20 @@ from functools import partial
 from pyrqlite._engine.batch import Batch, make_batch
 from pyrqlite._engine.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._engine.prepare import Prepared, Rows, prepare
+from pyrqlite._engine.request import SqlRequest
 from pyrqlite._engine.schema import schema_from_results
 from pyrqlite._engine.send_write import MOST_PREPARATIONS
 from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._engine.transaction.digest import Told
 from pyrqlite._engine.transaction.keys import assume_free, choose_keys
-from pyrqlite._engine.transaction.premises import Premise
-from pyrqlite._engine.transaction.steps import ObservedRows, Write
-from pyrqlite._engine.transaction.total_changes import needs_count, run_and_count
+from pyrqlite._engine.transaction.steps import Step, Write
 from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._engine.transaction.workspace.execute import define_locally, write_locally
 from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.provisional import check_use
 from pyrqlite._plan.returning import makes_key
-from pyrqlite._plan.unchecked_keys import statement_checks
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._protocol.without_foreign_keys import raise_violation
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transport.io import Flow
@@ -49,7 +48,7 @@ def write_in(
         )
     if not rows:
         return Outcome(rowcount=0)
-    transaction.history.provisional.check(plan, rows)
+    check_use(plan, transaction.log.provisional)
     for _ in range(MOST_PREPARATIONS):
         keyed = yield from choose_keys(session, transaction, plan, rows)
         try:
@@ -58,7 +57,7 @@ def write_in(
         except KeyTakenError as taken:
             failure = taken.error
             session.database.row_keys.clear()
-            transaction.history.keys.forget_last()
+            transaction.log.keys.forget_last()
         except IntegrityError:
             yield from transaction.check_consistent()
             raise
@@ -66,7 +65,7 @@ def write_in(
         raise failure
     if keyed.keys:
         assume_free(session, transaction, plan, keyed.keys)
-    transaction.history.note_provisional(plan, rows)
+    transaction.log.note_provisional(plan)
     if 0 <= outcome.rowcount < len(rows):
         yield from transaction.check_consistent()
     return outcome
@@ -92,13 +91,10 @@ def _attempt(
     """Add a write by the cheapest way to its result: the workspace, or a dry run."""
     statement, schema = keyed.plan.statement, keyed.plan.schema
     prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
-    find_access = partial(prepared.completed.access_for, prepared.given)
     write = Write(
         original.statement.text,
-        (),
-        find_access,
-        find_access(schema),
-        is_observed=not session.is_pipelined,
+        prepared.completed.access_for(prepared.given),
+        has_result=not session.is_pipelined,
         definition=statement if statement.kind is StatementKind.DEFINITION else None,
         is_dml=statement.kind is StatementKind.WRITE,
         own_key=keyed.column,
@@ -108,14 +104,11 @@ def _attempt(
         steady_table=original.steady_table if options.freeze else None,
         changed=keyed.plan.changed_columns,
         schema=schema,
-        unchecked_tables=original.unchecked_tables,
     )
-    write.has_missed_rows = write.changes_schema and bool(transaction.history.deferred)
+    write.has_missed_rows = write.changes_schema and bool(transaction.log.deferred)
     if is_deferrable(session, original):
-        transaction.history.defer(write)
-        if transaction.history.changes_schema:
-            write.find_access = lambda _: write.access  # the server's schemas lack its tables
-    if write.is_observed:
+        transaction.log.defer(write)
+    if write.has_result:
         try:
             if write.is_dml:
                 return (
@@ -124,10 +117,6 @@ def _attempt(
             return (yield from define_locally(session, transaction, write, prepared))
         except NeedsServer as reason:
             transaction.dry_runs.note_cause(write.statement, reason, write.access)
-    # Of many rows no key is shown, so it does not matter who makes them.
-    write.is_certain = keyed.plan.is_certain(
-        has_own_keys=bool(keyed.keys) or not prepared.is_single
-    )
     return (yield from _run_write(session, transaction, write, prepared, options, keyed))
 
 
@@ -149,7 +138,7 @@ def _run_write(
     except ProgrammingError:
         # The table of its RETURNING is missing. The server has to say so: then the commit validates that.
         write.items = [item(statement.without_returning, prepared.values)]
-        yield from _run(session, transaction, write, Batch([*write.items]).outcome, keyed)
+        yield from _run(session, transaction, write, Batch([*write.items]).outcome, keyed, False)
         raise
     write.items = batch.items
     is_copy = keyed.plan.copies_rows and not batch.returns_rows
@@ -161,7 +150,9 @@ def _run_write(
         # If SQLite makes the key at the commit, it may be another one than in the dry run.
         return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
-    outcome = yield from _run(session, transaction, write, read_result, keyed)
+    # Of many rows no key is shown, so it does not matter who makes them.
+    is_certain = keyed.plan.is_certain(has_own_keys=bool(keyed.keys) or not prepared.is_single)
+    outcome = yield from _run(session, transaction, write, read_result, keyed, is_certain)
     transaction.add(write)
     return outcome
 
@@ -172,56 +163,43 @@ def _run(
     write: Write,
     read_results: Callable[[Sequence[Result]], Outcome],
     keyed: KeyedRows,
+    is_certain: bool,
 ) -> Flow[Outcome]:
     """Run a write after the earlier ones, note its result in it, and return its outcome.
 
-    In a pipeline it is not run. After DDL the same request also asks for the new schema.
+    If it `is_certain`, each successful run has the same result. In a pipeline it is not run. After DDL the same
+    request also asks for the new schema.
     """
-    if not write.is_observed:
+    if not write.has_result:
         return Outcome()
-    has_keys_off = transaction.history.has_keys_off
-    checks = [] if has_keys_off else statement_checks(write.unchecked_tables, write.schema)
-    items = [*write.items, *checks]
-    asked = SCHEMA_QUERIES if write.changes_schema else ()
-    if not checks and needs_count(session, write, keyed.plan):
-        found = yield from run_and_count(transaction, write)
-    else:
-        found = yield from transaction.run_after_writes([*items, *asked])
-    own, others = found.results[: len(items)], found.results[len(items) :]
-    read_results = partial(_after_checks, read_results, len(write.items))
-    read = partial(_rows_of, read_results)
-    observation = write.observation(found.time, write.items, read, own, follows_writes=True)
+    log, request = transaction.log, SqlRequest()
+    own = request.extend(write.items)
+    described = request.extend(SCHEMA_QUERIES if write.changes_schema else ())
+    found = yield from transaction.run_after_writes(request.items)
+    results, read = found.results[own], partial(_rows_of, read_results)
     try:
-        outcome = read_results(own)
+        outcome = read_results(results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
-        observation.items = items[: len(own)]  # a dry run ends with the statement that fails
-        transaction.history.add_error(observation, error)
+        items = write.items[: len(results)]  # a dry run ends with the statement that fails
+        failed = Step(write.statement, write.access, items, read, read(results), found.time, True)
+        log.add_error(failed, error)
         raise
-    observation.is_volatile = bool(outcome.rows) and transaction.history.returns_volatile(write)
-    if not write.is_certain:
-        transaction.history.observe(observation)
+    write.read, write.told, write.time, write.follows_writes = read, read(results), found.time, True
+    write.is_repeatable = not (outcome.rows and log.returns_volatile(write))
+    if not is_certain:
+        log.add_result(write)
     elif write.is_dml:
-        transaction.history.assume(Premise(None, needs_dry_run=True), write.access.wide, found.time)
-    previous = transaction.schema or session.database.schema_cache.schema
-    write.schema_after = schema_from_results(others, previous) if others else None
-    write.result = observation
+        log.assume(write, write.access.wide)
+    if answers := found.results[described]:
+        previous = transaction.schema or session.database.schema_cache.schema
+        write.schema_after = schema_from_results(answers, previous)
     return outcome
-
-
-def _after_checks(
-    read_results: Callable[[Sequence[Result]], Outcome], count: int, results: Sequence[Result]
-) -> Outcome:
-    """Return the outcome of the first `count` results, unless a check of foreign keys after them has failed."""
-    for result in results[count:]:
-        raise_violation(result.error or "")
-        result.check()
-    return read_results(results[:count])
 
 
 def _rows_of(
     read_results: Callable[[Sequence[Result]], Outcome], results: Sequence[Result]
-) -> ObservedRows:
+) -> Told:
     """Return the result of a write, or its error, in the form of rows."""
     try:
         outcome = read_results(results)

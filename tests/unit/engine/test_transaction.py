@@ -41,9 +41,12 @@ UPDATE = "UPDATE t SET a = a + 1 WHERE id = 1"
 SECOND = "UPDATE t SET a = a * 2 WHERE id = 2"
 TRIED = applied(WROTE, ABORT)
 # The version table has a later time for something that the transaction has read.
-NEWER = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:schema'"})
+NEWER = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:t!'"})
 HELD = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:='"})
-ROW = results({"columns": ["name"], "types": ["text"], "values": [["t!"]]})
+ROW = results(
+    {"columns": ["n", "v"], "types": ["", ""], "values": [[7, SCHEMA.version]]},
+    {"columns": ["name", "n"], "types": ["text", "integer"], "values": [["t!", 9]]},
+)
 
 WAITING, NOBODY_WAITS = {"rows_affected": 1}, {"rows_affected": 0}
 NOBODY_FIRST = results(WROTE, {"columns": ["ticket"], "types": [""], "values": [[None]]})
@@ -114,14 +117,14 @@ class TestDryRun:
         error = failure(made, UPDATE, applied({"error": "UNIQUE constraint failed: t.a"}))
         assert isinstance(error, IntegrityError)
         assert made.transaction is not None
-        assert made.transaction.history.writes == []
+        assert made.transaction.log.writes == []
 
     def test_statement_that_cannot_be_prepared_is_not_logged(self, made: Session) -> None:
         gone = applied({"error": "no such table: t"})
         error = failure(made, UPDATE, gone)
         assert "no such table" in str(error)
         assert made.transaction is not None
-        assert made.transaction.history.writes == []
+        assert made.transaction.log.writes == []
 
     def test_earlier_writes_that_fail_now_are_a_conflict(self, made: Session) -> None:
         do(made, UPDATE, TRIED)
@@ -281,7 +284,7 @@ class TestOthersWhoWait:
     def test_who_had_to_look_again_often_waits_the_next_time(
         self, times: int, waits: bool, made: Session
     ) -> None:
-        newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:schema'"})
+        newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:t!'"})
         rounds: list[Answering] = [newer, ROW, TRIED] * times
         Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert bool(made.contended_names) is waits

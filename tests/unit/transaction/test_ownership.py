@@ -1,4 +1,4 @@
-"""Only a transaction sets its fields; the same holds for its history and its lock."""
+"""Only a transaction sets its fields; the same holds for its log and its lock."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pyrqlite
 
 PACKAGE = Path(pyrqlite.__file__).parent
 MUTATORS = {"append", "extend", "insert", "pop", "remove", "clear", "add", "update", "sort"}
-FIELD = re.compile(r"\b_?(transaction|history|lock)\.\w")
+FIELD = re.compile(r"\b_?(transaction|log|lock)\.\w")
 
 
 def changed_fields(source: str) -> Iterator[str]:
@@ -43,8 +43,8 @@ def test_no_other_module_sets_a_field() -> None:
         "session.transaction = None",
         "a, self._transaction.error = pair",
         "transaction.conflicts += 1",
-        "transaction.history.writes.append(write)",
-        "del history.steps[1:]",
+        "transaction.log.writes.append(write)",
+        "del log.steps[1:]",
     ],
 )
 def test_a_change_is_found(source: str) -> None:

@@ -9,7 +9,12 @@ from itertools import count
 import pytest
 
 from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.versions import Clock, check_and_note, is_conflict, newer_names
+from pyrqlite._engine.transaction.versions import (
+    Clock,
+    changed_regions,
+    check_and_note,
+    is_conflict,
+)
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from tests.unit.transaction.random_sql import Database, Sql
@@ -45,9 +50,8 @@ def test_only_what_is_newer_is_a_conflict(database: Database) -> None:
         )
     assert is_conflict(str(caught.value))
     assert times(database) == before
-    assert database.ask(newer_names({Region("a*"): 5, Region("a:1"): 4, Region("c*"): 0})) == [
-        ("a:1",)
-    ]
+    assert database.ask(changed_regions(4, [Region("a:1"), Region("c*")])) == [("a:1", 5)]
+    assert database.ask(changed_regions(5, [Region("a*")])) == []
     # A node that has missed writes has older times, and lets the transaction pass.
     database.ask(
         check_and_note({Region("b*")}, {Region("a*"): 5, Region("a:1"): 99, Region("c*"): 0}, 9)
@@ -63,7 +67,7 @@ def test_any_name_of_a_table(database: Database, table: str) -> None:
     with pytest.raises(sqlite3.OperationalError) as caught:
         database.ask(check_and_note((), {Region(f"{table}*"): 4}, 7))
     assert is_conflict(str(caught.value))
-    assert database.ask(newer_names({Region(f"{table}*"): 4})) == [(f"{table}*",)]
+    assert database.ask(changed_regions(4, [Region(f"{table}*")])) == [(f"{table}*", 5)]
 
 
 def test_writes_wait_while_there_is_a_hold(database: Database) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from pyrqlite._engine.batch import Batch, make_batch
@@ -12,14 +11,12 @@ from pyrqlite._engine.outcome import PendingRowid
 from pyrqlite._engine.prepare import Prepared
 from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import Observation, Write
-from pyrqlite._engine.transaction.total_changes import needs_count
+from pyrqlite._engine.transaction.steps import Binding, Step, Write
 from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.workspace.journal import Run
 from pyrqlite._engine.transaction.workspace.workspace import Workspace
-from pyrqlite._plan.access import DEFINITION, Access, FindAccess
+from pyrqlite._plan.access import DEFINITION, Access
 from pyrqlite._plan.overrides import used_override
-from pyrqlite._plan.plan import Plan, ReadPlan
+from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
 from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._plan.workspace.old_servers import check_for_old_server
 from pyrqlite._plan.workspace.plan import Shows, WorkspacePlan, plan_on_new_tables
@@ -36,20 +33,22 @@ _MOST_RUNS = 2000
 
 def read_locally(
     transaction: Transaction, prepared: Prepared, access: Access, options: CallOptions
-) -> Flow[tuple[Outcome, int]]:
-    """Return the rows of a query after the transaction's writes, and their time. Raises NeedsServer.
+) -> Flow[Outcome]:
+    """Return the rows of a query after the transaction's writes. Raises NeedsServer.
 
     At READ COMMITTED the caller decides what is validated.
     """
     workspace, plan = yield from _enter(transaction, prepared)
-    is_serializable = transaction.history.isolation is Isolation.SERIALIZABLE
-    observation = _observation(workspace, prepared, access) if is_serializable else None
+    is_serializable = transaction.log.isolation is Isolation.SERIALIZABLE
+    step = _local_step(prepared, access, Binding(plan, prepared.rows))
     # Who has waited for a lock has to see what its last holder has written.
-    is_current = prepared.original.locks or not is_serializable
-    attempt = yield from _run(
-        transaction, workspace, Run(plan, prepared.rows, observation), options, is_current
-    )
-    return Outcome(attempt.columns, attempt.rows, len(attempt.rows)), workspace.time or 0
+    if not is_serializable or (prepared.original.locks and workspace.covers.steps):
+        yield from workspace.covers.fetch()
+    attempt = yield from _run(transaction, workspace, step, options)
+    if is_serializable:
+        transaction.log.add_step(step)
+        workspace.accept(step, attempt)
+    return Outcome(attempt.columns, attempt.rows, len(attempt.rows))
 
 
 def write_locally(
@@ -60,17 +59,15 @@ def write_locally(
     options: CallOptions,
     keyed: KeyedRows,
 ) -> Flow[Outcome]:
-    """Add a write with its result in the workspace. Raises NeedsServer, and the write's own error."""
+    """Add a write with its result in the sandbox. Raises NeedsServer, and the write's own error."""
     if prepared.is_single:
         transaction.dry_runs.add_values(prepared.rows[0])
     workspace, plan = yield from _enter(transaction, prepared)
-    if not plan.counts_all and needs_count(session, write, keyed.plan):
+    if not plan.counts_all and _needs_count(session, write, keyed.plan):
         # The count tells how many rows its triggers have found.
         plan = replace(plan, shows=Shows.ROWS, counts_all=True)
-    run = Run(
-        plan, prepared.rows, _observation(workspace, prepared, write.access), keyed.keys or range(0)
-    )
-    workspace.keep_for_retry(write, run)
+    binding = write.binding = Binding(plan, prepared.rows, keyed.keys or range(0))
+    binding.refused_at = workspace.covers.scale  # unless it gets to the end
     is_certain = bool(keyed.keys) and plan.accepts_all(prepared.rows)
     if len(prepared.rows) > _MOST_RUNS and not is_certain:
         raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
@@ -78,26 +75,66 @@ def write_locally(
         write.items = [item(prepared.statement.without_returning, prepared.values)]
     else:
         write.items = (yield from make_batch(session, prepared, options)).items
-    if is_certain:
-        workspace.put_off(run)
-        count, changes = len(run.reserved), len(plan.plain_rows)
-        outcome = Outcome(None, (), count, run.reserved[-1], None, changes, count, is_complete=True)
-    else:
-        is_current = transaction.history.isolation is not Isolation.SERIALIZABLE
-        attempt = yield from _run(
-            transaction, workspace, run, options, is_current and plan.shows is Shows.ROWS
-        )
-        if attempt.error is not None:
-            error = statement_error(str(attempt.error))
-            check_key_taken(keyed, error)
-            raise error
-        outcome = _outcome_of_write(attempt)
-        write.may_read_clock = bool(run.readings)
-        write.local_key = attempt.rowid if attempt.shows_next_key else None
-    write.find_access = _find_access(workspace, prepared, write.access)
-    write.is_local = write.is_ordinary = True
+    attempt = None
+    if not is_certain:  # else it runs when a later statement needs the sandbox
+        attempt = yield from _run_write(transaction, workspace, write, options, keyed)
+    binding.refused_at = 0
+    write.is_local = write.is_ordinary = write.follows_writes = True
     transaction.add(write)
-    return outcome
+    if attempt is None:
+        count, changes = len(binding.reserved), len(plan.plain_rows)
+        return Outcome(
+            None, (), count, binding.reserved[-1], None, changes, count, is_complete=True
+        )
+    write.local_key = attempt.rowid if attempt.shows_next_key else None
+    workspace.accept(write, attempt)
+    return _outcome_of_write(attempt)
+
+
+def _run_write(
+    transaction: Transaction,
+    workspace: Workspace,
+    write: Write,
+    options: CallOptions,
+    keyed: KeyedRows,
+) -> Flow[Attempt]:
+    """Return the attempt of a write that succeeds. If it fails, add that as a step, and raise its error."""
+    log, binding, covers = transaction.log, write.binding, workspace.covers
+    assert binding is not None
+    is_serializable = log.isolation is Isolation.SERIALIZABLE
+    if not is_serializable and binding.plan.shows is Shows.ROWS and covers.steps:
+        yield from covers.fetch()  # it sees all that others have committed so far
+    attempt = yield from _run(transaction, workspace, write, options)
+    if covers.has_follower_rows and (attempt.error or attempt.count < len(binding.rows)):
+        # It may have failed only since the follower lags. No commit would find that out.
+        yield from transaction.validate(covers.leave_follower())
+        attempt = yield from _run(transaction, workspace, write, options)
+    if attempt.error is None:
+        return attempt
+    if log.has_pragma:
+        raise NeedsServer("a PRAGMA may have deferred its foreign keys")
+    failed = Step(write.statement, write.access, binding=binding, is_local=True, is_error=True)
+    failed.follows_writes = True
+    log.add_step(failed)
+    workspace.accept(failed, attempt)
+    error = statement_error(str(attempt.error))
+    check_key_taken(keyed, error)
+    raise error
+
+
+def _run(
+    transaction: Transaction, workspace: Workspace, step: Step, options: CallOptions
+) -> Flow[Attempt]:
+    """Run a step in the sandbox, on rows of one moment. Else a sum could have money that was moved in between."""
+    covers = workspace.covers
+    covers.read_options = options if transaction.accepts_follower() else None
+    while True:
+        attempt = yield from workspace.run(step)
+        if covers.has_old_seed and (attempt.plan.shows is Shows.ROWS or attempt.error is not None):
+            yield from covers.fetch()
+        if not workspace.shows_doubted(step, attempt):
+            return attempt
+        yield from transaction.validate(covers.doubted())
 
 
 def define_locally(
@@ -108,34 +145,33 @@ def define_locally(
         raise NeedsServer("only the server can run it")
     if session.has_conflicted:  # perhaps since the server refuses this statement
         raise NeedsServer("the last transaction has had a conflict")
-    workspace = transaction.workspace(prepared.schema)
+    workspace = transaction.workspace_for(prepared.schema)
     if workspace.overridden:  # it was planned without the transaction's own tables
-        is_later = transaction.history.changes_schema
+        is_later = transaction.log.changes_schema
         schema = (yield from transaction.own_schema()) if is_later else workspace.schema
         _check_overrides(workspace, prepared.completed.of(write.definition, schema))
-    workspace.raise_limits(transaction.dry_runs.rows)
-    yield from transaction.abort_on_conflict(workspace.define(write.definition))
-    write.items = [item(write.definition.text, prepared.values)]
-    write.access, write.find_access = DEFINITION, lambda _: DEFINITION
-    write.is_local = write.is_ordinary = write.is_certain = True
+    yield from workspace.define(write)
+    write.items, write.access = [item(write.definition.text, prepared.values)], DEFINITION
+    write.is_local = write.is_ordinary = True
     write.is_volatile = False
     transaction.add(write)
+    workspace.accept(write)
     return Batch(write.items, counts_rows=False, makes_rowid=False).outcome(
         [Result(None, [], [], 0, 0, None)]
     )
 
 
 def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace, WorkspacePlan]]:
-    workspace, history = transaction.workspace(prepared.schema), transaction.history
-    schema = (history.changes_schema and prepared.schema) or workspace.schema
+    workspace, log = transaction.workspace_for(prepared.schema), transaction.log
+    schema = (log.changes_schema and prepared.schema) or workspace.schema
     plan = prepared.completed.of(prepared.frozen, schema)
     _check_overrides(workspace, plan)
     if workspace.has_old_server:
         check_for_old_server(prepared.frozen.tree, schema, plan.used_names, prepared.rows)
     if not isinstance(plan.workspace, str):
         return workspace, plan.workspace
-    if history.changes_schema and not history.has_pragma:  # ANALYZE would change the server's plans
-        whole = yield from transaction.abort_on_conflict(workspace.whole_tables())
+    if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
+        whole = yield from workspace.whole_tables()
         if plan.access.wide.tables <= whole:
             return workspace, plan_on_new_tables(prepared.frozen, schema)
     raise NeedsServer(plan.workspace)
@@ -146,27 +182,27 @@ def _check_overrides(workspace: Workspace, plan: Plan) -> None:
         raise NeedsServer(f"an extension of the server has replaced {name}")
 
 
-def _find_access(workspace: Workspace, prepared: Prepared, access: Access) -> FindAccess:
-    if access.tables and workspace.schema.tables.keys().isdisjoint(access.tables):
-        return lambda _: access  # the server's schemas lack its tables
-    return partial(prepared.completed.access_for, prepared.given)
+def _needs_count(session: Session, write: Write, plan: WritePlan) -> bool:
+    """Return whether to count the rows of triggers. Only with the lock of `sqlite3` does that add no conflicts."""
+    if not session.mode.like_sqlite3 or session.state.total_changes is None or plan.schema is None:
+        return False
+    if not (write.has_known_tables and plan.counts.has_side_effects):
+        return False
+    # A virtual table writes some of its rows only at the commit.
+    tables = map(plan.schema.table, write.access.written)
+    return not any(table and table.kind == "virtual" for table in tables)
 
 
-def _run(
-    transaction: Transaction, workspace: Workspace, run: Run, options: CallOptions, is_current: bool
-) -> Flow[Attempt]:
-    read_options = options if transaction.accepts_follower() else None
-    workspace.raise_limits(transaction.dry_runs.rows)
-    return transaction.abort_on_conflict(
-        workspace.run(run, is_current=is_current, read_options=read_options)
-    )
-
-
-def _observation(workspace: Workspace, prepared: Prepared, access: Access) -> Observation:
+def _local_step(prepared: Prepared, access: Access, binding: Binding) -> Step:
     plan = prepared.completed
-    is_ordered = isinstance(plan, ReadPlan) and plan.is_ordered
-    find_access = _find_access(workspace, prepared, access)
-    return Observation.local(prepared.original.text, find_access, access, is_ordered=is_ordered)
+    return Step(
+        prepared.original.text,
+        access,
+        follows_writes=True,
+        binding=binding,
+        is_local=True,
+        is_ordered=isinstance(plan, ReadPlan) and plan.is_ordered,
+    )
 
 
 def _outcome_of_write(attempt: Attempt) -> Outcome:

@@ -1,53 +1,30 @@
-"""The workspace of a transaction: the covers that it has fetched, and a journal of what it has run on them.
+"""The workspace of a transaction: a sandbox that follows its log, and the covers that this needs.
 
-The state of the sandbox follows from these two. So one mechanism, `_catch_up`, does all of this: it runs what was
-put off, repairs the sandbox after an interruption, and validates the transaction after a new fetch of all covers.
+The state of the sandbox follows from the log and the covers. So one mechanism, `_catch_up`, does all of this: it
+runs what was put off, repairs the sandbox after an interruption, and validates the steps after a cover has changed.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from pyrqlite._engine.schema import check_version, current_schema
-from pyrqlite._engine.session import CallOptions, Session, send_query
-from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.history import History
+from pyrqlite._engine.session import Session
+from pyrqlite._engine.transaction.digest import Digest
+from pyrqlite._engine.transaction.log import Log
 from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.steps import Digest, Write, conflict
-from pyrqlite._engine.transaction.workspace.changes import changed_tables
+from pyrqlite._engine.transaction.steps import Binding, CoverStep, SavepointStep, Step, Write
+from pyrqlite._engine.transaction.workspace.covers import WORK_BEFORE_PAUSE, Covers, NewRows
 from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
-from pyrqlite._engine.transaction.workspace.fetch import (
-    FOR_VALIDATION,
-    ask_follower,
-    fetch_item,
-    limits_for,
-    scale_for,
-    send_as_one,
-    unpack_covers,
-)
-from pyrqlite._engine.transaction.workspace.journal import (
-    WORK_BEFORE_PAUSE,
-    Entry,
-    Run,
-    SavepointEntry,
-    Stale,
-    retried,
-)
+from pyrqlite._engine.transaction.workspace.fetch import scale_for
 from pyrqlite._engine.transaction.workspace.pool import give_back, take_sandbox
-from pyrqlite._engine.transaction.workspace.seeds import Fetched
-from pyrqlite._plan.workspace.covers import Cover, Limits, NeedsServer, Row, SandboxLost
-from pyrqlite._plan.workspace.families import Family, families_of
-from pyrqlite._plan.workspace.plan import Shows, layouts_of
+from pyrqlite._plan.workspace.covers import Cover, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.workspace.writes import redefined_table
-from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow, Sleep
-from pyrqlite.errors import OperationalError, SerializationError
+from pyrqlite.errors import OperationalError
 
 if TYPE_CHECKING:
     from pyrqlite._engine.transaction.workspace.sandbox import Attempt, Sandbox
@@ -56,7 +33,6 @@ T = TypeVar("T")
 
 # Each level of a join, of triggers or of a cascade is a request.
 _MOST_ROUNDS = 8
-_MOST_COVERS = 5000  # in one request
 _WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
 
 
@@ -68,61 +44,41 @@ class _Missing(Exception):
 
 
 class Workspace:
-    """Gives the results of statements after the writes of a transaction, and has its history validate them."""
+    """Gives the results of statements after the writes of a transaction."""
 
-    def __init__(self, session: Session, history: History, schema: Schema) -> None:
-        self._session, self._history = session, history
+    def __init__(self, session: Session, log: Log, schema: Schema) -> None:
+        self._session, self._log = session, log
         self.schema = self._equal_schema = schema
-        self._layouts, self._encoding = layouts_of(schema), session.database.capabilities.encoding
+        self._encoding = session.database.capabilities.encoding
         self.overridden = session.database.capabilities.overridden
-        # The time of the last request; None before the first.
-        self.time: int | None = None
-        self._fetched: dict[Cover, Fetched] = {}
-        self._refused: dict[Cover, str] = {}  # with the reason
-        self._journal: list[Entry] = []
-        self._savepoints: list[int] = []  # for each one, the length of the journal after it
+        self._dependencies = Dependencies(log)
+        self.covers = Covers(session, log, schema, self._dependencies)
+        # A cover has changed, and the results of the steps were not compared since.
+        self.has_new_rows = False
         self._sandbox: Sandbox | None = None
-        # So many entries of the journal are in the sandbox; None if it has anything else.
-        self._applied: int | None = 0
+        # So many steps of the log are in the sandbox, and so many rows of the next one.
+        self._applied = self._applied_rows = 0
+        # What else it has: a step that is not in the log yet, or True after an interruption.
+        self._extra: Step | bool = False
         self._work = 0
         # A pause has come in the middle of this cover.
-        self._loading: tuple[Run, Cover] | None = None
-        self._scale = 1  # of the limits for fetches
-        self._retries: dict[Write, Run] = {}  # for the write that is in a dry run
-        # The tables that were ever dropped, altered, or written by the server alone.
+        self._loading: tuple[Binding, Cover] | None = None
+        # The tables that the first steps, so many, have dropped or altered, or written on the server alone.
         self._disturbed: set[str | None] = set()
+        self._examined = 0
         self._is_closed = False
-        # The options of the running statement, if a follower may answer its fetches.
-        self._read_options: CallOptions | None = None
-        # It has fetched all its covers again. It stays with the leader, so that once is enough.
-        self._is_refreshed = False
-        self._has_checked_schema = False  # at the leader
-        # It has taken rows of an earlier read, and has not asked since whether they have changed.
-        self._has_old_seed = False
-        self._dependencies = Dependencies(history)
-        self._follow(history)
-
-    def _follow(self, history: History) -> None:
-        """Begin the journal with the savepoints that are set, and the writes that only the server has run."""
-        start = 0
-        for savepoint in history.savepoints:
-            for write in history.writes[start : savepoint.writes]:
-                self.follow(write)
-            self.savepoint()
-            start = savepoint.writes
-        for write in history.writes[start:]:
-            self.follow(write)
+        log.keep_all()
 
     def close(self) -> None:
         """Free the rows."""
         sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
-        if sandbox is not None and self._applied is not None:
+        if sandbox is not None and self._extra is not True:
             give_back(self.schema, self._encoding, sandbox)
 
-    def check_schema(self, schema: Schema | None) -> None:
+    def check_schema(self, schema: Schema) -> None:
         """Raise NeedsServer unless this schema is that of the workspace, except for the driver's own tables."""
         if schema is not self._equal_schema:
-            if schema is None or schema.user_objects != self.schema.user_objects:
+            if not schema.has_same_objects(self.schema):
                 raise NeedsServer("the schema has changed")
             self._equal_schema = schema
 
@@ -131,20 +87,65 @@ class Workspace:
         """Whether a node may have an SQLite before 3.53."""
         return not self._session.database.capabilities.has_exact_json_reals
 
-    # DDL
+    def raise_limits(self, cost: int) -> None:
+        """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
+        if (scale := scale_for(cost)) != self.covers.scale:
+            self.covers.raise_limits(scale)
+            if any(each.binding and each.binding.refused_at for each in self._log.writes):
+                self._extra = True
 
-    def define(self, statement: Statement) -> Flow[None]:
-        """Run DDL, and add it to the journal. Raises NeedsServer, and SerializationError."""
+    # New steps. The caller adds each to the log, and then calls `accept`.
+
+    def run(self, step: Step) -> Flow[Attempt]:
+        """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
+        assert step.binding is not None
+        self._work += _WORK_OF_STATEMENT
+        # Else a loop that needs no server could not be cancelled.
+        if self._work > WORK_BEFORE_PAUSE:
+            yield from self._wait_for((), 0)
+        rounds = 0
+        while True:
+            sandbox = yield from self._catch_up()
+            try:
+                attempt = self._attempt(sandbox, step.binding, step.binding.rows)
+            except _Missing as missing:
+                covers = missing.covers
+            else:
+                # A query and a write that fails leave nothing behind.
+                self._extra = step if attempt.plan.target and not attempt.error else False
+                return attempt
+            rounds += bool(covers)
+            yield from self._wait_for(covers, rounds)
+
+    def define(self, write: Write) -> Flow[None]:
+        """Run DDL after all steps. Raises NeedsServer, and SerializationError."""
         yield from self._with_sandbox(
-            lambda sandbox: self._define(sandbox, statement, is_accepted=False)
+            lambda sandbox: self._define(sandbox, write, is_accepted=False)
         )
-        self._journal.append(statement)
-        self._applied = len(self._journal)
+        self._extra = write
 
-    def _define(self, sandbox: Sandbox, statement: Statement, *, is_accepted: bool) -> None:
-        effect = sandbox.define(statement, is_accepted=is_accepted)
-        for name in effect.made:
-            self._dependencies.note_sources(name, effect.used)
+    def shows_doubted(self, step: Step, attempt: Attempt) -> bool:
+        """Return whether others are known to have changed rows that a result may show."""
+        return self._dependencies.shows_doubted(step, attempt, self.covers.steps)
+
+    def accept(self, step: Step, attempt: Attempt | None = None) -> None:
+        """Take the step that has just run as the last one of the log, and have the commit validate its result."""
+        if attempt is not None:
+            step.told = Digest.of(attempt.told, step.is_ordered)
+            self._dependencies.note_result(step, attempt)
+        # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
+        if self._extra in (step, False) and self._applied == len(self._log.steps) - 1:
+            is_in_sandbox = self._extra is step or not isinstance(step, Write)
+            self._applied += is_in_sandbox
+            self._extra = False
+
+    def note_undone(self, steps: Iterable[Step]) -> None:
+        """Have the commit validate what the success of undone writes has shown."""
+        if self._log.isolation is Isolation.SERIALIZABLE:
+            for step in steps:
+                self._dependencies.note_undone(step)
+
+    # The schema after DDL
 
     def own_schema(self) -> Flow[Schema]:
         """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
@@ -156,376 +157,187 @@ class Workspace:
         return self._with_sandbox(lambda sandbox: sandbox.whole_tables)
 
     def is_intact(self, table: str) -> bool:
-        """Return whether a table is one of the server, and all writes to it were given to the workspace."""
+        """Return whether a table is one of the server, and the sandbox has run all writes to it."""
+        for step in self._log.steps[self._examined :]:
+            if isinstance(step, Write) and not step.is_local:
+                ddl = step.definition
+                self._disturbed.update([redefined_table(ddl.tree)] if ddl else step.changed())
+        self._examined = len(self._log.steps)
         return table in self.schema.tables and table not in self._disturbed
 
     def _with_sandbox(self, action: Callable[[Sandbox], T]) -> Flow[T]:
-        """Call a function at the end of the journal. If that is interrupted, the sandbox is filled anew."""
-        yield from self._catch_up()
-        assert self._sandbox is not None
-        self._applied = None
+        """Call a function after all steps. If that is interrupted, the sandbox is filled anew."""
+        sandbox = yield from self._catch_up()
+        self._extra = True
         try:
-            result = action(self._sandbox)
+            result = action(sandbox)
         except NeedsServer:
-            self._applied = len(self._journal)
+            self._extra = False
             raise
-        self._applied = len(self._journal)
+        self._extra = False
         return result
 
-    # Statements
-
-    def run(
-        self, run: Run, *, is_current: bool = False, read_options: CallOptions | None = None
-    ) -> Flow[Attempt]:
-        """Run a statement, and add it to the journal. Raises NeedsServer, and SerializationError.
-
-        If it `is_current`, it sees all that others have committed so far. With `read_options` it fetches rows
-        where such a read would; else at the leader.
-        """
-        self._work += _WORK_OF_STATEMENT
-        # Else a loop that needs no server could not be cancelled.
-        if self._work > WORK_BEFORE_PAUSE:
-            yield from self._wait_for(())
-        self._read_options = read_options
-        if is_current and (self._fetched or run.observation is None):
-            yield from self._fetch(())
-        attempt = yield from self._run_with_fetches(run)
-        if self._has_old_seed and (run.plan.shows is Shows.ROWS or attempt.error is not None):
-            yield from self._fetch(())
-        if self._dependencies.is_outdated(run, attempt) or self._may_be_lag(run, attempt):
-            # Else one statement would see two times: a sum with money that was moved in between.
-            yield from self.refresh()
-            attempt = yield from self._run_with_fetches(run)
-        if attempt.error is not None and self._history.has_pragma:
-            self._applied = len(self._journal)
-            raise NeedsServer("a PRAGMA may have deferred its foreign keys")
-        if attempt.error is not None and not self._has_checked_schema:
-            self._applied = len(self._journal)
-            yield from self._fetch(())  # the constraint may be one of an old schema
-            attempt = yield from self._run_with_fetches(run)
-        if run.observation is not None:
-            self._note(run, attempt)
-            self._journal.append(run)
-        self._applied = len(self._journal)
-        return attempt
-
-    def _may_be_lag(self, run: Run, attempt: Attempt) -> bool:
-        """Return whether a write may have failed only since a follower lags. No commit would find that out."""
-        if self._is_refreshed or not self._history.has_read_follower or run.plan.target is None:
-            return False
-        return attempt.error is not None or attempt.count < len(run.rows)
-
-    def put_off(self, run: Run) -> None:
-        """Add a write whose result is certain. It runs when a later statement needs the sandbox."""
-        self._journal.append(run)
-
-    def follow(self, write: Write) -> None:
-        """Add a write that did not run here."""
-        if write.definition is not None:
-            self._journal.append(write.definition)
-            self._disturbed.add(redefined_table(write.definition.tree))
-        else:
-            changed = write.changed()
-            self._journal.append(Stale(changed, self._retries.pop(write, None)))
-            self._disturbed.update(changed)
-
-    def keep_for_retry(self, write: Write, run: Run) -> None:
-        """Note how to run a write that may have to go to the server."""
-        self._retries = {write: run}
-
-    def raise_limits(self, cost: int) -> None:
-        """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
-        if (scale := scale_for(cost)) == self._scale:
-            return
-        self._scale, self._refused = scale, {}
-        if not any(isinstance(each, Stale) and each.run for each in self._journal):
-            return
-        groups = [retried(each) for each in self._journal]
-        self._applied = None
-        self._savepoints = [sum(map(len, groups[:length])) for length in self._savepoints]
-        self._journal = [entry for group in groups for entry in group]
-
-    def _run_with_fetches(self, run: Run) -> Flow[Attempt]:
-        rounds = 0
-        while True:
-            yield from self._catch_up()
-            try:
-                return self._attempt(run)
-            except _Missing as missing:
-                covers = missing.covers
-            rounds += bool(covers)
-            yield from self._wait_for(covers, rounds)
-
-    def _attempt(self, run: Run) -> Attempt:
-        """Run a statement with the covers that are at hand. If it returns, the caller has to set `_applied`."""
-        sandbox, applied = self._sandbox, self._applied
-        assert sandbox is not None
-        self._applied = None
-        try:
-            if self._loading and self._loading[0] is run and self._loading[1] in self._fetched:
-                self._load(sandbox, *self._loading)
-            while (attempt := sandbox.run(run.plan, run.rows, run.reserved, run.readings)).missing:
-                missing = dict.fromkeys(map(self._widened, attempt.missing))
-                if unknown := [cover for cover in missing if not self._is_at_hand(cover)]:
-                    raise _Missing(unknown)
-                for cover in missing:
-                    self._load(sandbox, run, cover)
-        except SandboxLost:
-            raise
-        except (_Missing, NeedsServer):
-            self._applied = applied
-            raise
-        return attempt
-
-    def _load(self, sandbox: Sandbox, run: Run, cover: Cover) -> None:
-        if self._work > WORK_BEFORE_PAUSE:
-            raise _Missing
-        rows = self._fetched[cover].rows
-        self._loading = None if sandbox.load(cover, rows) else (run, cover)
-        self._dependencies.note_loaded(cover)
-        self._work += len(rows)
-        if self._loading:
-            raise _Missing
-
-    # The journal
-
-    def _catch_up(self) -> Flow[None]:
-        """Bring the sandbox to the end of the journal. Raises SerializationError if a result is another now."""
-        rounds: defaultdict[int, int] = defaultdict(int)  # by places in the journal
-        while True:
-            if self._is_closed:
-                raise OperationalError(
-                    "the transaction was rolled back, by another task, while this statement ran: it has no effect"
-                )
-            if self._sandbox is None:
-                self._sandbox = take_sandbox(self.schema, self._encoding)
-            if self._applied is None:
-                self._rewind()
-            if self._history.has_keys_off:
-                self._sandbox.enforce_foreign_keys(False)
-            assert self._applied is not None
-            if (place := self._applied) == len(self._journal):
-                return
-            entry = self._journal[place]
-            try:
-                try:
-                    self._apply(self._sandbox, entry)
-                    self._applied = place + 1
-                except _Missing as missing:
-                    rounds[place] += bool(missing.covers)
-                    yield from self._wait_for(missing.covers, rounds[place])
-            except NeedsServer:
-                assert isinstance(entry, Run)
-                if entry.told is not None:  # it could run before others changed its rows
-                    raise self._conflict(entry) from None
-                changed = entry.changed or {each.name: None for each in entry.plan.written}
-                self._journal[place] = Stale(changed, entry)
-
-    def _rewind(self) -> None:
-        if self._sandbox is not None:
-            self._sandbox.reset()
-        self._applied, self._loading = 0, None
-
-    def _apply(self, sandbox: Sandbox, entry: Entry) -> None:
-        self._work += _WORK_OF_STATEMENT
-        if self._work > WORK_BEFORE_PAUSE:
-            raise _Missing
-        if isinstance(entry, Run):
-            applied, attempt = self._applied, self._attempt(entry)
-            if attempt.error is not None and entry.told is None:
-                self._applied = applied  # a PRAGMA may have deferred its foreign keys
-                raise NeedsServer("it fails here, but the transaction has accepted it")
-            self._note(entry, attempt)
-            self._work += len(entry.rows)
-            return
-        self._applied = None
-        match entry:
-            case Statement():
-                self._define(sandbox, entry, is_accepted=True)
-            case Stale(tables):
-                sandbox.mark_stale(tables)
-            case SavepointEntry("SAVEPOINT"):
-                sandbox.savepoint()
-            case SavepointEntry("RELEASE", depth):
-                sandbox.release(depth)
-            case SavepointEntry("ROLLBACK TO", depth):
-                sandbox.rollback_to(depth)
-
-    def _note(self, run: Run, attempt: Attempt) -> None:
-        """Compare a result with what the program was told, and have the commit validate what it rests on."""
-        assert run.observation is not None
-        if run.told is None:
-            run.told = Digest.of(attempt.told, run.observation.is_ordered)
-        elif not run.told.matches(attempt.told):
-            raise self._conflict(run)
-        self._dependencies.note_result(run, attempt)
-
-    def _conflict(self, run: Run) -> SerializationError:
-        assert run.observation is not None
-        return conflict(run.observation.statement, run.observation.access.read_set)
-
-    # Savepoints, by their depth from 0
-
-    def savepoint(self) -> None:
-        """Set a savepoint."""
-        self._journal.append(SavepointEntry("SAVEPOINT", len(self._savepoints)))
-        self._savepoints.append(len(self._journal))
-
-    def release(self, depth: int) -> None:
-        """Remove a savepoint and those after it."""
-        self._journal.append(SavepointEntry("RELEASE", depth))
-        del self._savepoints[depth:]
-
-    def rollback_to(self, depth: int) -> None:
-        """Undo all after a savepoint, which stays. What the program has learned since is still validated."""
-        del self._savepoints[depth + 1 :]
-        start = self._savepoints[depth]
-        if self._history.isolation is not Isolation.SERIALIZABLE:
-            self._forget_from(start, depth)
-            return
-        for entry in self._journal[start:]:
-            if isinstance(entry, Run):
-                self._dependencies.note_undone(entry)
-        self._journal.append(SavepointEntry("ROLLBACK TO", depth))
-        self._savepoints[depth] = len(self._journal)
-
-    def _forget_from(self, start: int, depth: int) -> None:
-        """At READ COMMITTED undone statements promise nothing, so no validation runs them again."""
-        del self._journal[start:]
-        if self._sandbox is not None and self._applied is not None and self._applied > start:
-            self._applied = None
-            self._sandbox.rollback_to(depth)
-            self._applied = start
-
-    # Fetches
-
-    def _widened(self, cover: Cover) -> Cover:
-        """Return what to fetch for a cover. The children of a new parent need one fetch, not one each."""
-        if len(cover.columns) < 2 or cover in self._fetched:
-            return cover
-        families: list[Family] = self.schema.keep(
-            families_of, self._layouts[cover.table], self.schema
-        )
-        for family in families:
-            if family.key == cover.columns:
-                parent = self._fetched.get(family.parent_of(cover))
-                if (
-                    parent
-                    and not parent.rows
-                    and (wider := family.siblings_of(cover)) not in self._refused
-                ):
-                    return wider
-        return cover
-
-    def _is_at_hand(self, cover: Cover) -> bool:
-        if cover in self._refused:
-            raise NeedsServer(self._refused[cover])
-        if cover not in self._fetched and (seed := self._history.seeds.get(cover)):
-            self._store(cover, seed)
-            self._has_old_seed |= not self._history.read_set.is_current(seed.time)
-        return cover in self._fetched
-
-    def _store(self, cover: Cover, fetched: Fetched) -> None:
-        self._dependencies.watch(self._layouts[cover.table], cover, fetched)
-        self._fetched[cover] = fetched
-
-    def _store_all(self, found: Mapping[Cover, list[Row] | str], time: int) -> None:
-        for cover, rows in found.items():
-            if isinstance(rows, str):
-                self._refused[cover] = rows
-            elif cover not in self._fetched:  # another task may have been faster
-                self._store(cover, Fetched(rows, time))
-
-    def _wait_for(self, covers: Sequence[Cover], rounds: int = 0) -> Flow[None]:
-        if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
-            raise NeedsServer("its rows lead to ever more rows")
-        self._work = 0
-        if not covers:
-            yield Sleep(0)
-            return
-        if len(covers) > _MOST_COVERS:
-            raise NeedsServer("it uses too many rows")
-        siblings = (each for cover in covers for each in self._history.seeds.take_siblings(cover))
-        wanted = dict.fromkeys([*covers, *siblings])
-        yield from self._fetch([cover for cover in wanted if cover not in self._fetched])
-
-    def _fetch(self, covers: Sequence[Cover]) -> Flow[None]:
-        """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
-        session, read_set = self._session, self._history.read_set
-        probes = [] if read_set.is_empty else [read_set.probe()]
-        limits = limits_for(len(covers) or 1, self._scale)
-        items = [versions.CLOCK, *self._items(covers, limits), *probes]
-        clock, *results = yield from self._send(items, covers)
-        found = yield from unpack_covers(covers, results)
-        time = self.time = session.database.clock.read(clock)
-        if probes:
-            read_set.confirm(results.pop(), time)
-            self._has_old_seed = False
-        read_set.add({}, time)
-        self._store_all(found, time)
-        self.check_schema((yield from current_schema(session)))
-
-    def _send(self, items: Sequence[Item], covers: Sequence[Cover]) -> Flow[Sequence[Result]]:
-        session, options = self._session, self._read_options
-        if options is not None and covers and not self._is_refreshed:
-            results = yield from ask_follower(session, items, options)
-            if results is not None:
-                self._history.note_follower_read()
-                return results
-        send = partial(send_query, session)
-        # Without a version table, the clock would fail the fetch too.
-        is_small = len(covers) == 1 and covers[0].columns and session.database.clock.latest
-        results = (yield from send_as_one(send, items) if is_small else send(items)).results
-        check_version(session, results[0])
-        self._history.schemas.note_version(results[0])
-        if results[0].error is not None and not self._has_checked_schema:
-            session.database.schema_cache.doubt()  # nor does the clock tell its version then
-        self._has_checked_schema = True
-        return results
-
-    def _items(self, covers: Iterable[Cover], limits: Limits) -> list[Item]:
-        capabilities = self._session.database.capabilities
-        return [
-            fetch_item(self._layouts[each.table], each, limits, capabilities) for each in covers
-        ]
+    def _define(self, sandbox: Sandbox, write: Write, *, is_accepted: bool) -> None:
+        assert isinstance(write.definition, Statement)
+        effect = sandbox.define(write.definition, is_accepted=is_accepted)
+        for name in effect.made:
+            self._dependencies.note_sources(name, effect.used)
 
     # Validation
 
-    def refresh(self) -> Flow[None]:
-        """Fetch all covers again. Raises SerializationError if a result of the transaction is another then."""
-        read_set = self._history.read_set
-        items = [versions.CLOCK, read_set.probe(), *self.refetch()]
-        clock, probed, *results = (yield from send_query(self._session, items)).results
-        time = self._session.database.clock.read(clock)
-        yield from self.revalidate(results, time)
-        read_set.confirm(probed, time)
+    def replace_rows(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+        """Take the rows that covers have at this time. `compare` has to follow."""
+        if not changes:
+            return
+        self._extra = True
+        # After increments no result rests on the values, unless ROLLBACK TO makes the success of one a result.
+        self.has_new_rows |= bool(self._log.savepoints) or any(
+            self._dependencies.has_shown(step.cover.table) or not new.has_same_keys
+            for step, new in changes.items()
+        )
+        self.covers.replace(changes, time)
 
-    def refetch(self) -> list[Item]:
-        """Return the statements whose results `revalidate` takes."""
-        return self._items(self._fetched, FOR_VALIDATION)
-
-    def revalidate(self, results: Sequence[Result], time: int) -> Flow[None]:
-        """Run the journal on the covers of this time. Raises SerializationError if a result is another."""
-        old = self._fetched
-        found = yield from unpack_covers([*old], results)
-        changed = yield from changed_tables(self._layouts, old, found)
-        if old is not self._fetched:  # another task has refreshed them meanwhile
-            changed = None
-        applied, self._applied = self._applied, None
-        self._fetched, self.time, self._is_refreshed = {}, time, True
-        self._dependencies.forget_covers(time)
-        self._store_all(found, time)
-        if changed == set():
-            self._applied = applied
-        if self._applied is None:
-            self._dependencies.forget_loaded()
-        if changed and applied == len(self._journal) and self._shows_same(changed):
-            self._rewind()  # the journal runs only if another statement follows
-        else:
+    def compare(self) -> Flow[None]:
+        """Run the steps on new rows. Raises SerializationError if a result is another now."""
+        if self.has_new_rows:
             yield from self._catch_up()
-        self._history.renew_local_observations(time)
 
-    def _shows_same(self, changed: Iterable[str]) -> bool:
-        """Return whether no result rests on the values of these tables, as after increments."""
-        # ROLLBACK TO would let the success of a write rest on them.
-        return not (self._savepoints or any(map(self._dependencies.has_shown, changed)))
+    # The log
+
+    def _catch_up(self) -> Flow[Sandbox]:
+        """Bring the sandbox to the end of the log. Raises SerializationError if a result is another now."""
+        place, rounds = 0, 0
+        while True:
+            sandbox = self._clean_sandbox()
+            if self._applied == len(self._log.steps):
+                self.has_new_rows = False
+                return sandbox
+            if place != self._applied:
+                place, rounds = self._applied, 0
+            step = self._log.steps[place]
+            try:
+                try:
+                    self._apply(sandbox, step)
+                except _Missing as missing:
+                    rounds += bool(missing.covers)
+                    yield from self._wait_for(missing.covers, rounds)
+            except NeedsServer:
+                assert isinstance(step, Step)
+                assert step.binding is not None
+                if step.is_local and step.told is not None:
+                    raise step.conflict() from None  # it could run before others changed its rows
+                step.binding.refused_at = self.covers.scale
+
+    def _clean_sandbox(self) -> Sandbox:
+        """Return the sandbox with the first steps of the log, and nothing else."""
+        if self._is_closed:
+            raise OperationalError(
+                "the transaction was rolled back, by another task, while this statement ran: it has no effect"
+            )
+        if self._sandbox is None:
+            self._sandbox = take_sandbox(self.schema, self._encoding)
+        elif self._extra is not False:
+            self._extra = True
+            self._sandbox.reset()
+            self._dependencies.forget_loaded()
+            self._applied, self._applied_rows, self._loading = 0, 0, None
+        self._extra = False
+        if self._log.has_keys_off:
+            self._sandbox.enforce_foreign_keys(False)
+        return self._sandbox
+
+    def _apply(self, sandbox: Sandbox, step: Step | SavepointStep) -> None:
+        """Run the next step of the log, or a part of it."""
+        is_done = True
+        if isinstance(step, SavepointStep):
+            self._extra = True
+            if step.verb == "SAVEPOINT":
+                sandbox.savepoint()
+            else:
+                (sandbox.release if step.verb == "RELEASE" else sandbox.rollback_to)(step.depth)
+        elif self._is_needed(step):
+            self._work += _WORK_OF_STATEMENT
+            if self._work > WORK_BEFORE_PAUSE:
+                raise _Missing
+            is_done = self._apply_statement(sandbox, step)
+        if is_done:
+            self._applied, self._applied_rows = self._applied + 1, 0
+        self._extra = False
+
+    def _is_needed(self, step: Step) -> bool:
+        # At READ COMMITTED undone statements promise nothing.
+        is_forgotten = step.is_undone and self._log.isolation is not Isolation.SERIALIZABLE
+        return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
+
+    def _apply_statement(self, sandbox: Sandbox, step: Step) -> bool:
+        """Return whether that was all of it."""
+        binding = step.binding
+        if binding is not None and step.is_local and step.told is not None:
+            attempt = self._attempt(sandbox, binding, binding.rows)
+            if not step.seal().matches(attempt.told):
+                raise step.conflict()
+            self._dependencies.note_result(step, attempt)
+            self._work += len(binding.rows)
+            return True
+        assert isinstance(step, Write)
+        if binding is not None and binding.refused_at < self.covers.scale:
+            return self._apply_rows(sandbox, binding)
+        self._extra = True
+        if step.definition is not None:
+            self._define(sandbox, step, is_accepted=True)
+        else:
+            sandbox.mark_stale(step.changed())
+        return True
+
+    def _apply_rows(self, sandbox: Sandbox, binding: Binding) -> bool:
+        """Run some rows of a write whose result was certain, or has come from a dry run."""
+        rows = binding.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
+        attempt = self._attempt(sandbox, binding, rows)
+        if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
+            self._extra = False
+            raise NeedsServer("it fails here, but the transaction has accepted it")
+        self._dependencies.note_effect(attempt)
+        self._work += len(rows)
+        self._applied_rows += len(rows)
+        return self._applied_rows == len(binding.rows)
+
+    def _attempt(self, sandbox: Sandbox, binding: Binding, rows: Sequence[Row]) -> Attempt:
+        """Run a statement with the covers that are at hand. If it returns, the caller has to set `_extra`."""
+        covers = self.covers
+        self._extra = True
+        try:
+            if self._loading and self._loading[0] is binding and self._loading[1] in covers.steps:
+                self._load(sandbox, *self._loading)
+            while (
+                attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
+            ).missing:
+                missing = dict.fromkeys(map(covers.widened, attempt.missing))
+                if unknown := [cover for cover in missing if not covers.is_at_hand(cover)]:
+                    raise _Missing(unknown)
+                for cover in missing:
+                    self._load(sandbox, binding, cover)
+        except SandboxLost:
+            raise
+        except (_Missing, NeedsServer):
+            self._extra = False
+            raise
+        return attempt
+
+    def _load(self, sandbox: Sandbox, binding: Binding, cover: Cover) -> None:
+        if self._work > WORK_BEFORE_PAUSE:
+            raise _Missing
+        step = self.covers.steps[cover]
+        self._loading = None if sandbox.load(cover, step.rows) else (binding, cover)
+        self._dependencies.note_loaded(step)
+        self._work += len(step.rows)
+        if self._loading:
+            raise _Missing
+
+    def _wait_for(self, covers: Sequence[Cover], rounds: int) -> Flow[None]:
+        if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
+            raise NeedsServer("its rows lead to ever more rows")
+        self._work = 0
+        if covers:
+            yield from self.covers.fetch(covers)
+        else:
+            yield Sleep(0)

@@ -7,7 +7,8 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, IntegrityError, OperationalError, SerializationError
-from pyrqlite._engine.transaction.steps import Observation, Write
+from pyrqlite._engine.transaction.read_set import Reliance
+from pyrqlite._engine.transaction.steps import SavepointStep, Step, Write
 from pyrqlite._engine.transaction.transaction import Status, Transaction
 from tests.transactions.clients import query
 from tests.unit.transaction.random_sql import Database
@@ -46,12 +47,12 @@ def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
 def test_endless_reads_are_bounded_and_still_validated(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._engine.transaction.history._MOST_READ_ONLY_STEPS", 4)
+    monkeypatch.setattr("pyrqlite._engine.transaction.log._MOST_READ_ONLY_STEPS", 4)
     fill(other, 20)
     for key in range(20):
         query(one, "SELECT stock FROM item WHERE id = ?", key)
-        history = transaction_of(one).history
-        assert max(len(history.steps), len(history.observations)) <= 5
+        log = transaction_of(one).log
+        assert max(len(log.steps), len(log.read_set.steps(Reliance.SHOWN))) <= 5
         assert one.in_transaction
     other.execute("UPDATE item SET stock = 5 WHERE id = 0")
     one.execute("UPDATE item SET stock = 1 WHERE id = 19")
@@ -76,17 +77,20 @@ def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Con
     for sql in program:
         with suppress(IntegrityError):
             one.execute(sql)
-    *steps, failed = transaction_of(one).history.steps
+    *steps, failed = transaction_of(one).log.steps
     sqlite = Database(ITEM)
     assert len(steps) == len(program) - 1
     for step in steps:
+        if isinstance(step, SavepointStep):
+            sqlite.result(step.sql)
+            continue
         results = [*map(sqlite.result, step.items)]
         if isinstance(step, Write):
             [(count,)] = sqlite.ask("SELECT changes()")
             assert step.rowcount == count
-        elif isinstance(step, Observation):
-            step.check(results)
-    assert isinstance(failed, Observation)
+        else:
+            step.compare(results)
+    assert isinstance(failed, Step)
     assert failed.seal().matches([("CHECK constraint failed: stock >= 0",)])
 
 

@@ -1,0 +1,68 @@
+"""Digests: checksums that stand for results of any size."""
+
+from __future__ import annotations
+
+import marshal
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+from itertools import chain, repeat
+from operator import length_hint
+from typing import Any, NamedTuple
+
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+
+# Like repr, marshal tells 1 from 1.0, but it is much faster. Later formats depend on the identity of objects.
+_MARSHAL_FORMAT = 2
+_HASH_BYTES = 32
+
+# The rows of a result; or its counts, or its error, in the form of rows.
+Told = Sequence[tuple[Any, ...]]
+
+
+class Digest(NamedTuple):
+    """The checksum of a result, and how it was made."""
+
+    value: bytes
+    # The same rows in another order are another result.
+    is_ordered: bool
+    # The rows list the schema. Those about the driver's tables do not count: it creates them at any time.
+    lists_schema: bool
+    # A copy of the rows may not fit into memory. So they are hashed one by one, which is slower.
+    is_large: bool
+
+    @classmethod
+    def of(
+        cls,
+        rows: Told,
+        is_ordered: bool = False,
+        lists_schema: bool = False,
+        is_large: bool = False,
+    ) -> Digest:
+        """Return the digest of these rows."""
+        form = is_ordered, lists_schema, is_large
+        return cls(_hash(rows, *form), *form)
+
+    def matches(self, rows: Told) -> bool:
+        """Return whether these rows are the same result."""
+        return self.value == _hash(rows, self.is_ordered, self.lists_schema, self.is_large)
+
+
+def size_of(rows: Iterable[Iterable[Any]]) -> int:
+    """Return about how many bytes the texts and blobs in these rows have."""
+    return sum(map(length_hint, chain.from_iterable(rows)))
+
+
+def _hash(rows: Told, is_ordered: bool, lists_schema: bool, is_large: bool) -> bytes:
+    encoded: Iterable[bytes] = map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT))
+    if lists_schema:
+        encoded = (row for row in encoded if INTERNAL_PREFIX.encode() not in row)
+    if not is_large:
+        data = b"".join(encoded if is_ordered else sorted(encoded))
+        # Data that are shorter than a hash cannot be taken for one.
+        return data if len(data) < _HASH_BYTES else sha256(data).digest()
+    if not is_ordered:  # a sum is the same in any order
+        return b"%x" % sum(int.from_bytes(sha256(row).digest()) for row in encoded)
+    state = sha256()
+    for row in encoded:
+        state.update(row)
+    return state.digest()

@@ -1,0 +1,126 @@
+"""DDL that has ended before a transaction is never a conflict, whatever the process has cached."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, OperationalError
+from pyrqlite._transport.io import Request
+from tests.plain_http import PlainClient
+from tests.servers import RunningServer
+from tests.transactions.clients import Connect, counting, query
+from tests.worlds import one_world
+
+world = one_world
+
+TABLES = """
+CREATE TABLE doc (id TEXT PRIMARY KEY, n INT CHECK (n < 9), body TEXT DEFAULT '{}');
+CREATE TABLE item (id INTEGER PRIMARY KEY, n INT);
+CREATE TABLE line (n);
+INSERT INTO doc (id, n) VALUES ('a', 1);
+INSERT INTO item VALUES (1, 1)
+"""
+CHANGES = {
+    "column": "ALTER TABLE {0} ADD COLUMN c DEFAULT 7",
+    "index": "CREATE INDEX i ON {0} (n)",
+    "trigger": "CREATE TRIGGER g BEFORE INSERT ON {0} BEGIN UPDATE {0} SET n = n + 1; END",
+    "anew": "DROP TABLE {0}; CREATE TABLE {0} (n, id UNIQUE, more)",
+}
+FIRST = [
+    ("doc", "SELECT * FROM doc WHERE id = 'a'"),
+    ("doc", "UPDATE doc SET n = 20 WHERE id = 'a'"),
+    ("doc", "INSERT INTO doc (id, n) VALUES ('b', 1) RETURNING *"),
+    ("item", "PRAGMA table_info(item)"),
+    ("item", "INSERT INTO item (n) VALUES (1) RETURNING n"),
+    ("line", "INSERT INTO line (n) VALUES (1) RETURNING *"),  # it needs no row of the server
+]
+
+
+@pytest.fixture
+def oracle(other: Connection, one: Connection) -> Iterator[sqlite3.Connection]:
+    other.executescript(TABLES)
+    query(one, "SELECT * FROM doc")
+    one.rollback()
+    with closing(sqlite3.connect(":memory:")) as plain:
+        plain.executescript(TABLES)
+        yield plain
+
+
+def outcome(connection: Connection | sqlite3.Connection, sql: str) -> Any:
+    try:
+        cursor = connection.execute(sql)
+        return cursor.fetchall() if cursor.description else None
+    except (sqlite3.Error, pyrqlite.Error) as error:
+        return str(error)
+
+
+@pytest.mark.parametrize("begin", ["", "BEGIN; SAVEPOINT s"], ids=["implicit", "explicit"])
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+@pytest.mark.parametrize(("table", "first"), FIRST)
+def test_the_first_statement_meets_the_new_schema(
+    server: RunningServer,
+    one: Connection,
+    oracle: sqlite3.Connection,
+    table: str,
+    first: str,
+    change: str,
+    begin: str,
+) -> None:
+    with PlainClient(server.url) as shell:
+        shell.send("POST", "/db/execute", json.dumps([change.format(table)]).encode())
+    oracle.executescript(change.format(table))
+    for sql in (*begin.split(";"), first, f"UPDATE {table} SET n = n + 1"):
+        assert outcome(one, sql) == outcome(oracle, sql), sql
+    one.commit()
+    everything = f"SELECT n FROM {table} ORDER BY n"
+    assert query(one, everything) == oracle.execute(everything).fetchall()
+
+
+@pytest.mark.usefixtures("oracle")
+@pytest.mark.parametrize(
+    "options",
+    [{"level": "none"}, {"isolation_level": "READ COMMITTED"}, {"isolation_level": "DEFERRED"}],
+    ids=str,
+)
+def test_the_same_after_a_migration_of_another_process(
+    connect: Connect, options: dict[str, Any]
+) -> None:
+    worker = connect(**options)
+    connect(max_redirects=8).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
+    assert query(worker, "SELECT * FROM doc") == [("a", 1, "{}", 7)]
+    assert query(worker, "UPDATE doc SET n = 2 WHERE id = 'a' RETURNING c") == [(7,)]
+    worker.commit()
+
+
+@pytest.mark.usefixtures("oracle")
+def test_a_table_may_change_until_the_transaction_reads_it(
+    connect: Connect, one: Connection
+) -> None:
+    one.execute("UPDATE item SET n = 2 WHERE id = 1")
+    connect(max_redirects=8).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
+    assert query(one, "SELECT * FROM doc") == [("a", 1, "{}", 7)]
+    one.commit()
+
+
+@pytest.mark.usefixtures("oracle")
+def test_a_write_that_raises_in_the_look_at_the_schema_is_not_committed(
+    one: Connection, other: Connection
+) -> None:
+    def fail(_: Request) -> None:
+        carried.before = lambda _: None
+        raise OperationalError("no node answers")
+
+    carried = counting(one)
+    carried.before = fail
+    with pytest.raises(OperationalError, match="no node answers"):
+        one.execute("INSERT INTO line VALUES (1)")
+    with pytest.raises(OperationalError, match="roll back"):
+        one.commit()
+    assert query(other, "SELECT * FROM line") == []

@@ -1,0 +1,176 @@
+"""The log of a transaction: what it has seen and written, and that this is enough for a commit."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pyrqlite._engine.transaction import log as log_module
+from pyrqlite._engine.transaction import read_set as read_set_module
+from pyrqlite._engine.transaction.digest import Digest
+from pyrqlite._engine.transaction.log import Log
+from pyrqlite._engine.transaction.mode import Isolation
+from pyrqlite._engine.transaction.read_set import Reliance
+from pyrqlite._engine.transaction.steps import Step, Write
+from pyrqlite._plan.plan import access_of
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
+from pyrqlite._protocol.messages import Result
+from pyrqlite._sql.statement import parse
+from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
+from tests.properties import examples
+from tests.unit.transaction.random_sql import Database
+
+SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
+
+
+def read(sql: str, time: int, *rows: tuple[Any, ...], follows_writes: bool = False) -> Step:
+    def rows_in(results: Any) -> list[tuple[Any, ...]]:
+        return [tuple(row) for row in results[-1].check().values]
+
+    access = access_of(parse(sql), [()], SCHEMA)
+    return Step(sql, access, [sql], rows_in, [*rows], time, follows_writes)
+
+
+def write(sql: str, *, has_result: bool = True) -> Write:
+    return Write(sql, access_of(parse(sql), [()], SCHEMA), [sql], has_result=has_result)
+
+
+def result(*rows: list[Any], error: str | None = None) -> Result:
+    return Result(["x"], [""], list(rows), None, 0, error)
+
+
+def opened(*steps: Step) -> Log:
+    log = Log(Isolation.SERIALIZABLE)
+    for step in steps:
+        log.add_write(step) if isinstance(step, Write) else log.add_read(step)
+    return log
+
+
+def doubted_by(log: Log, time: int, *newer: list[Any]) -> list[Step]:
+    """Return the steps in doubt after a probe at this time has found these regions and versions."""
+    log.read_set.advance(log.read_set.probe(), result(*newer), time)
+    return log.read_set.doubted(Reliance.SHOWN)
+
+
+def test_all_regions_have_the_earliest_time_until_a_probe_moves_it() -> None:
+    log = opened(read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM t WHERE id = 2", 3))
+    assert log.asserted() == {"t!": 3, "t:1": 3, "t:2": 3, EVERYTHING: 3}
+    assert not log.read_set.has_one_time
+    assert doubted_by(log, 8, ["t:1", 4]) == []  # that write came before the read
+    assert {*log.asserted().values()} == {8}
+    assert log.read_set.has_one_time
+
+
+def test_a_probe_moves_the_time_of_no_step_that_it_has_not_asked_for() -> None:
+    log = opened(read("SELECT * FROM t WHERE id = 1", 5))
+    probe = log.read_set.probe()
+    log.add_read(read("SELECT * FROM u", 6))  # of another task
+    log.read_set.advance(probe, result(), 9)
+    assert log.asserted()[Region("u*")] <= 6
+
+
+def test_with_very_many_regions_anything_is_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(read_set_module, "_MOST_ASSERTED", 2)
+    log = opened(read("SELECT * FROM t WHERE id IN (1, 2)", 5))
+    assert log.asserted() == {ANYTHING: 5, EVERYTHING: 5}
+
+
+def test_the_steps_of_newer_regions_are_in_doubt() -> None:
+    one, other = read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM u", 5)
+    log = opened(one, other)
+    assert doubted_by(log, 6, ["t:2", 6]) == []
+    assert doubted_by(log, 7, ["t:1", 7]) == [one]
+    assert doubted_by(log, 8, [EVERYTHING, 8]) == [one, other]
+    log.read_set.settle([one], 8)
+    assert doubted_by(log, 9) == [other]
+
+
+def test_after_a_restore_all_steps_are_in_doubt() -> None:
+    step = read("SELECT * FROM u", 5)
+    assert doubted_by(opened(step), 4) == [step]
+
+
+def test_of_too_many_reads_the_regions_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_module, "_MOST_READ_ONLY_STEPS", 0)
+    log = opened(read("SELECT * FROM u", 5, (1,), (2,)))
+    assert log.steps == []
+    assert log.asserted() == {"u*": 5, EVERYTHING: 5}
+    assert doubted_by(log, 6, ["t*", 6]) == []
+    assert doubted_by(log, 7, ["u*", 7]) == [log.compacted]
+
+
+def test_comparing_what_looks_the_same() -> None:
+    seen = read("SELECT x FROM t WHERE id = 1", 5, (1,), (2,))
+    seen.compare([result([2], [1])])
+    for other in (result([1]), result([1], [2.0]), result(error="no such table: t")):
+        with pytest.raises(SerializationError, match="SELECT x FROM t"):
+            seen.compare([other])
+    seen = read("SELECT x FROM t ORDER BY x", 5, (1,), (2,))
+    seen.is_ordered = True
+    with pytest.raises(SerializationError):
+        seen.compare([result([2], [1])])
+
+
+def test_own_writes_change_what_is_read() -> None:
+    log = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
+    assert [log.has_changed(access_of(parse(sql), [()], SCHEMA).read_set) for sql in (
+        "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
+    )] == [True, True, False, False]  # fmt: skip
+    log.add_write(write("CREATE TABLE v(a)"))
+    assert log.has_changed(frozenset({Region("u*")}))
+
+
+def test_what_follows_a_write_that_was_not_seen_depends_on_what_that_has_read() -> None:
+    update = write("UPDATE t SET x = (SELECT max(a) FROM u) WHERE id = 1", has_result=False)
+    log = opened(update, read("SELECT * FROM t WHERE id = 1", 5, follows_writes=True))
+    assert log.asserted() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, EVERYTHING: 5}
+
+
+def test_rolling_back_to_a_savepoint_forgets_writes_alone() -> None:
+    log = opened(write("INSERT INTO t VALUES (1, 1)"))
+    log.savepoint("Inner")
+    log.add_write(write("INSERT INTO u VALUES (1)"))
+    log.add_read(read("SELECT * FROM u", 5))
+    log.rollback_to("inner")
+    assert log.write_set == {"t*", "t:1"}
+    assert len(log.read_set.steps(Reliance.SHOWN)) == 1
+    log.release("INNER")
+    with pytest.raises(ProgrammingError, match="no such savepoint"):
+        log.rollback_to("inner")
+
+
+@pytest.mark.parametrize(
+    ("has_result", "text", "kind"),
+    [
+        (True, "UNIQUE constraint failed: t.id", SerializationError),
+        (False, "UNIQUE constraint failed: t.id", IntegrityError),
+        (True, "database or disk is full", OperationalError),
+    ],
+)
+def test_failures_on_the_server(has_result: bool, text: str, kind: type[Exception]) -> None:
+    insert = write("INSERT INTO t VALUES (1, 1)", has_result=has_result)
+    insert.check([result()])
+    with pytest.raises(kind) as caught:
+        insert.check([result(error=text)])
+    assert caught.type is kind
+
+
+VALUES = st.sampled_from([None, 0, 1, 1.0, "1", b"1", "", b"", "\udcff", 2**63 - 1, float("inf")])
+ROWS = st.lists(st.lists(VALUES, max_size=2).map(tuple), max_size=3)
+
+
+@examples(100)
+@given(ROWS, ROWS, st.booleans())
+def test_digests_are_equal_if_the_rows_are(
+    rows: list[Any], others: list[Any], is_large: bool
+) -> None:
+    for again in (others, rows[::-1], rows * 3):
+        assert Digest.of(rows, is_ordered=True, is_large=is_large).matches(again) == (
+            repr(rows) == repr(again)
+        )
+        assert Digest.of(rows, is_large=is_large).matches(again) == (
+            sorted(map(repr, rows)) == sorted(map(repr, again))
+        )
