@@ -9,7 +9,7 @@ from pyrqlite._forks import fork_barrier as _fork_barrier
 # Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
-    from pyrqlite._engine.attempts import Attempts
+    from pyrqlite._database.attempts import Attempts
     from pyrqlite._sql.identifiers import fold, quote_name
     from pyrqlite._sql.schema import INTERNAL_PREFIX
     from pyrqlite.connection import Connection, connect, run_transaction
@@ -133,7 +133,7 @@ _MODULES = (
     "cursor",
     "connection",
     "_cluster.retry_policies",
-    "_engine.attempts",
+    "_database.attempts",
     "_sql.identifiers",
     "_sql.schema",
 )

@@ -15,23 +15,23 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 from pyrqlite import errors
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
-from pyrqlite._engine.database import Database
-from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
-from pyrqlite._engine.moves import on_one_cluster
-from pyrqlite._engine.session import (
+from pyrqlite._database.database import Database
+from pyrqlite._database.mode import Mode
+from pyrqlite._database.session import (
     ConnectionState,
     Outcome,
     Session,
     call_options,
     pending_writes,
 )
-from pyrqlite._engine.transaction.control import migrating
-from pyrqlite._engine.transaction.mode import Mode
-from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._engine.control import migrating
+from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
+from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._lock_keeper import start_keeper
 from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
 from pyrqlite._observer import observed
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite._watch import end_watches
 from pyrqlite.errors import (

@@ -13,13 +13,13 @@ from dataclasses import replace
 
 from pyrqlite import _clock
 from pyrqlite._cluster.retry_policies import with_deadline
-from pyrqlite._engine.database import Database
-from pyrqlite._engine.holds import RENEWAL_SECONDS, renew_lease
+from pyrqlite._database.database import Database
+from pyrqlite._database.holds import RENEWAL_SECONDS, renew_lease
+from pyrqlite._database.lock_queue import LEASE
+from pyrqlite._database.locks import answer_challenges, release_locks
+from pyrqlite._database.mode import Mode
+from pyrqlite._database.session import ConnectionState, Session
 from pyrqlite._engine.moves import on_one_cluster
-from pyrqlite._engine.session import ConnectionState, Session
-from pyrqlite._engine.transaction.lock_queue import LEASE
-from pyrqlite._engine.transaction.locks import answer_challenges, release_locks
-from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._logs import logger
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Flow

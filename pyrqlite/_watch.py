@@ -13,13 +13,13 @@ from time import monotonic
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from pyrqlite._engine.database import Database
+from pyrqlite._database import versions
+from pyrqlite._database.database import Database
+from pyrqlite._database.mode import Mode
+from pyrqlite._database.schema import current_schema
+from pyrqlite._database.session import CallOptions, Outcome, Session, send_statements
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.moves import on_one_cluster
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import CallOptions, Outcome, Session, send_statements
-from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.mode import Mode
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING

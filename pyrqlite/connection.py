@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import conflict_retry
 from pyrqlite._connection_base import BaseConnection
-from pyrqlite._engine.attempts import Attempts
-from pyrqlite._engine.database import Database, acquire, release
-from pyrqlite._engine.moves import release_own_locks
-from pyrqlite._engine.read import last_write
-from pyrqlite._engine.session import pending_writes
-from pyrqlite._engine.transaction.control import (
+from pyrqlite._database.attempts import Attempts
+from pyrqlite._database.database import Database, acquire, release
+from pyrqlite._database.read import last_write
+from pyrqlite._database.session import pending_writes
+from pyrqlite._engine.control import (
     abandon_block,
     close_block,
     commit_open,
@@ -24,6 +23,7 @@ from pyrqlite._engine.transaction.control import (
     pipelining,
     rollback,
 )
+from pyrqlite._engine.moves import release_own_locks
 from pyrqlite._forks import fork_barrier
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters

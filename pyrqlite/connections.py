@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-    from pyrqlite._engine.session import Session
+    from pyrqlite._database.session import Session
 
 
 class Connection(connection.Connection):

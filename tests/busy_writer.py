@@ -14,7 +14,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cluster.send import send_request
-from pyrqlite._engine.transaction import versions
+from pyrqlite._database import versions
 from pyrqlite._transport.io import Request
 
 
@@ -64,7 +64,7 @@ def busy_writer(
         return send_request(cluster, request)
 
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
-        patch.setattr("pyrqlite._engine.session.send_request", send)
+        patch.setattr("pyrqlite._database.session.send_request", send)
         yield traffic
     assert traffic.inserts
     assert not traffic.is_held

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pyrqlite._engine import own_writes
-from pyrqlite._engine.database import _databases, forget_clusters
+from pyrqlite._database import own_writes
+from pyrqlite._database.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.fake_clock import FakeClock, installed_clock

@@ -52,7 +52,7 @@ def installed_clock() -> Iterator[FakeClock]:
         mock.patch.object(_clock, "now", clock.now),
         mock.patch.object(_clock, "wait", clock.wait),
         # This age is that of a request, whose times also put it in order with others.
-        mock.patch("pyrqlite._engine.own_writes._RESTART_SECONDS", math.inf),
+        mock.patch("pyrqlite._database.own_writes._RESTART_SECONDS", math.inf),
     ):
         clock.is_installed = True
         try:

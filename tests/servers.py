@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Protocol
 
-from pyrqlite._engine.database import forget_clusters
+from pyrqlite._database.database import forget_clusters
 from tests.plain_http import send_once
 from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 

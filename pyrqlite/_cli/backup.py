@@ -49,8 +49,8 @@ def _backup(options: argparse.Namespace) -> None:
 
 
 def _export(options: argparse.Namespace) -> int:
-    from pyrqlite._move.files import make_plain
     from pyrqlite.admin._files import open_target, temporary_file
+    from pyrqlite.admin._move.files import make_plain
 
     if options.file == "-":
         options.parser.error("name a file")

@@ -10,12 +10,12 @@ import tenacity
 
 from pyrqlite._cli.arguments import confirm, connect
 from pyrqlite._cli.progress import step
-from pyrqlite._engine.write import invalidate_transactions
-from pyrqlite._move.contents import Contents, read_contents
-from pyrqlite._move.files import has_wal, merged_copy
-from pyrqlite._move.preflight import existing_tables, find_concerns, some_of
+from pyrqlite._database.write import invalidate_transactions
 from pyrqlite.admin import _backups
 from pyrqlite.admin._files import FileUpload, SourceFile, open_source, temporary_file
+from pyrqlite.admin._move.contents import Contents, read_contents
+from pyrqlite.admin._move.files import has_wal, merged_copy
+from pyrqlite.admin._move.preflight import existing_tables, find_concerns, some_of
 from pyrqlite.connection import Connection
 from pyrqlite.errors import (
     AccessDeniedError,

@@ -50,7 +50,7 @@ def _file_and_url(text: str) -> tuple[str, str]:
 def _run(options: argparse.Namespace) -> int:
     """Become the program. So it gets each signal once, and its exit code is that of the command."""
     from pyrqlite._compat.redirect import Redirection
-    from pyrqlite._engine.database import forget_clusters
+    from pyrqlite._database.database import forget_clusters
 
     redirections = [Redirection(path, url, password_of(url)) for path, url in options.database]
     forget_clusters()

@@ -40,7 +40,7 @@ def add_commands(commands: Commands) -> None:
 
 def _verify(options: argparse.Namespace) -> int:
     """Compare and print; return 0 if all nodes hold the same, else 1."""
-    from pyrqlite._verify import verify
+    from pyrqlite.admin._verify import verify
 
     report = verify(
         options.url,

@@ -8,7 +8,7 @@ be reached from here, another node forwards the write. Then an error does not pr
 TRANSFER, since the node may have forwarded it more than once. 2. Error texts are compared completely. If a text is
 neither SQLite's nor a known refusal, the outcome of a write is unknown. 3. The `retry` policy decides how long to
 wait. No request asks the server to repeat it. 4. A write with an idempotency key is sent again unchanged, by
-`_engine/send_write.py`. Before the driver reports a failure, it makes the key invalid. 5. A repeatable request
+`_database/send_write.py`. Before the driver reports a failure, it makes the key invalid. 5. A repeatable request
 goes to another node at once.
 """
 

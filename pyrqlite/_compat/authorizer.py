@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.workspace import Copies, schema_of
-from pyrqlite._engine.session import Session
+from pyrqlite._database.session import Session
 from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql import tree

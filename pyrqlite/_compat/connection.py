@@ -192,7 +192,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
     def _copy(self) -> Iterator[Path]:
         """Copy the database to a temporary file, without the tables of the driver."""
         with fork_barrier():
-            from pyrqlite._move.files import make_plain
+            from pyrqlite.admin._move.files import make_plain
 
         with self._backup_file() as file:
             make_plain(file)

@@ -14,11 +14,11 @@ from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.standard import StandardCursor, describe, init_cursor
 from pyrqlite._compat.values import adapted, converted, converters_of
 from pyrqlite._compat.workspace import LocalRun, used_function
-from pyrqlite._engine.prepare import adapt_row, adapt_rows
-from pyrqlite._engine.session import CallOptions, Outcome
+from pyrqlite._database.locks import release_locks
+from pyrqlite._database.prepare import adapt_row, adapt_rows
+from pyrqlite._database.session import CallOptions, Outcome
+from pyrqlite._engine.control import commit_open, rollback
 from pyrqlite._engine.stream import Batches
-from pyrqlite._engine.transaction.control import commit_open, rollback
-from pyrqlite._engine.transaction.locks import release_locks
 from pyrqlite._plan.overrides import operations_in
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._sql.template import Template, bind_template

@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._compat.rewrite import add_value
-from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
+from pyrqlite._plan.alike import check_alike
 from pyrqlite._plan.clauses import has_subquery
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer
 from pyrqlite._plan.overrides import operations_in
-from pyrqlite._plan.workspace.alike import check_alike
-from pyrqlite._plan.workspace.covers import Cover, Layout, NeedsServer
-from pyrqlite._plan.workspace.plan import layouts_of
-from pyrqlite._plan.workspace.scans import Link, Scan, Scans, Scope, ScopeEntry
+from pyrqlite._plan.sandbox_plan import layouts_of
+from pyrqlite._plan.scans import Link, Scan, Scans, Scope, ScopeEntry
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import DATE_FUNCTIONS
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite._transaction.fetch import LARGEST_LIMITS
 from pyrqlite.types import Value
 
 

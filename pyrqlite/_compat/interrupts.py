@@ -9,7 +9,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any, TypeVar
 
-from pyrqlite._engine.session import pending_writes
+from pyrqlite._database.session import pending_writes
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._transport.io import Flow, Send, Sleep, TransportError, interrupt
 from pyrqlite.errors import DatabaseError

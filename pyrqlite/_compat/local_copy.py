@@ -9,9 +9,9 @@ from typing import Any
 import apsw
 
 from pyrqlite._compat.functions import Functions
-from pyrqlite._engine.outcome import Outcome
+from pyrqlite._database.outcome import Outcome
+from pyrqlite._plan.covers import Layout, NeedsServer, Row
 from pyrqlite._plan.schema_copy import copy_schema
-from pyrqlite._plan.workspace.covers import Layout, NeedsServer, Row
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement

@@ -124,8 +124,8 @@ def _version_of(path: str) -> tuple[int, int] | None:
 
 def _check_data(path: str, connection: pyrqlite.Connection, cluster: str) -> None:
     """Raise OperationalError if the program would begin anew, although its file has data."""
-    from pyrqlite._move.files import has_tables
-    from pyrqlite._move.preflight import existing_tables
+    from pyrqlite.admin._move.files import has_tables
+    from pyrqlite.admin._move.preflight import existing_tables
 
     if existing_tables(connection):
         make_placeholder(path)

@@ -8,14 +8,14 @@ from dataclasses import replace
 from typing import Any, NoReturn
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.locks import release_locks
-from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._database.locks import release_locks
+from pyrqlite._database.schema import current_schema
+from pyrqlite._database.session import Session
 from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._plan.overrides import operations_in
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import Error, SerializationError
 

@@ -11,7 +11,7 @@ from sqlite3 import PrepareProtocol, adapters, converters
 from typing import Any
 
 from pyrqlite import types
-from pyrqlite._engine.outcome import Outcome
+from pyrqlite._database.outcome import Outcome
 from pyrqlite._sql.parameters import Placeholders
 
 # Before that version, `sqlite3` binds a sequence to named placeholders in their order.

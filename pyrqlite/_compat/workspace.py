@@ -13,23 +13,23 @@ from pyrqlite._compat.fetch import plan_fetch
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.rewrite import add_value, arranged, rewrite, with_numbers
+from pyrqlite._database.schema import current_schema
+from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._engine.execute import execute_with_state
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import apply_settings
-from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.workspace.fetch import LARGEST_LIMITS
 from pyrqlite._forks import fork_barrier
 from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.overrides import operations_in, used_override
-from pyrqlite._plan.packed_read import check_texts, unpack_rows
+from pyrqlite._plan.packing.read import check_texts, unpack_rows
 from pyrqlite._plan.plan import plan
-from pyrqlite._plan.workspace.covers import NeedsServer
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
+from pyrqlite._transaction.fetch import LARGEST_LIMITS
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 from pyrqlite.types import Value

@@ -7,26 +7,28 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
-from pyrqlite._engine import database_name
-from pyrqlite._engine.foreign_keys import needs_keys_off
-from pyrqlite._engine.prepare import Prepared, Rows, adapt_row, adapt_rows, drop_returning, prepare
-from pyrqlite._engine.read import read, read_plain
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import CallOptions, Outcome, Session
+from pyrqlite._database import database_name
+from pyrqlite._database.locks import in_turn, release_locks
+from pyrqlite._database.mode import Isolation
+from pyrqlite._database.prepare import (
+    Prepared,
+    Rows,
+    adapt_row,
+    adapt_rows,
+    drop_returning,
+    prepare,
+)
+from pyrqlite._database.read import read, read_plain
+from pyrqlite._database.schema import current_schema
+from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.write import KeysOffError, change_database, write
+from pyrqlite._engine.control import control
 from pyrqlite._engine.settings import (
     accept_setting,
     answer_setting,
     apply_settings,
     check_settings,
 )
-from pyrqlite._engine.transaction.control import control
-from pyrqlite._engine.transaction.execute import execute_in
-from pyrqlite._engine.transaction.locks import in_turn, release_locks
-from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.rowids import find_rowid
-from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.violations import resolve_violation
-from pyrqlite._engine.write import KeysOffError, change_database, write
 from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.plan import WritePlan, plan
@@ -36,6 +38,11 @@ from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
+from pyrqlite._transaction.foreign_keys import needs_keys_off
+from pyrqlite._transaction.rowids import find_rowid
+from pyrqlite._transaction.run import execute_in
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.violations import resolve_violation
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     OperationalError,

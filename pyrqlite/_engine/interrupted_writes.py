@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from pyrqlite._engine.send_write import IdempotentWrite
-from pyrqlite._engine.session import Session, pending_writes
+from pyrqlite._database.send_write import IdempotentWrite
+from pyrqlite._database.session import Session, pending_writes
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OutcomeUnknownError
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TypeVar
 
 from pyrqlite._cluster.names import ClusterMovedError
-from pyrqlite._engine.session import PendingWrite, Session
-from pyrqlite._engine.transaction.locks import release_locks
-from pyrqlite._engine.transaction.transaction import Status
+from pyrqlite._database.locks import release_locks
+from pyrqlite._database.session import PendingWrite, Session
+from pyrqlite._transaction.transaction import Status
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 

@@ -6,30 +6,27 @@ from collections.abc import Sequence, Set
 from dataclasses import replace
 from itertools import chain, groupby, repeat
 
-from pyrqlite._engine.execute import execute
-from pyrqlite._engine.foreign_keys import needs_keys_off
-from pyrqlite._engine.key_reservation import with_next_key_in_text
-from pyrqlite._engine.prepare import drop_returning, prepare
-from pyrqlite._engine.schema import (
+from pyrqlite._database.locks import in_turn
+from pyrqlite._database.prepare import drop_returning, prepare
+from pyrqlite._database.reservations import with_next_key_in_text
+from pyrqlite._database.schema import (
     current_schema,
     expected_definitions,
     note_schema_change,
     schema_after,
 )
+from pyrqlite._database.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
+from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.write import change_database, send_with_versions
+from pyrqlite._engine.control import commit_open
+from pyrqlite._engine.execute import execute
 from pyrqlite._engine.script_state import ScriptState
-from pyrqlite._engine.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
-from pyrqlite._engine.session import CallOptions, Outcome, Session
 from pyrqlite._engine.settings import (
     accept_setting,
     apply_settings,
     depends_on_settings,
     refuse_other_effect,
 )
-from pyrqlite._engine.transaction.control import commit_open
-from pyrqlite._engine.transaction.locks import in_turn
-from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.violations import classify_script_error
-from pyrqlite._engine.write import change_database, send_with_versions
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.definitions import used_names
@@ -46,6 +43,9 @@ from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, requested_setting
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._transaction.foreign_keys import needs_keys_off
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.violations import classify_script_error
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     DatabaseError,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pyrqlite._engine.outcome import ConnectionState, Outcome
+from pyrqlite._database.outcome import ConnectionState, Outcome
 from pyrqlite._plan.counts import NO_ROWID, Counts, needs_own_rowid, set_rowid, writes_internally
 from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.plan import Plan, WritePlan

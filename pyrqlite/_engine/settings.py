@@ -7,9 +7,9 @@ from functools import partial
 from operator import call
 from time import monotonic
 
-from pyrqlite._engine.read import read_plain, send_read
-from pyrqlite._engine.schema import current_schema, schema_at_node
-from pyrqlite._engine.session import CallOptions, Outcome, Session, lock_timeout
+from pyrqlite._database.read import read_plain, send_read
+from pyrqlite._database.schema import current_schema, schema_at_node
+from pyrqlite._database.session import CallOptions, Outcome, Session, lock_timeout
 from pyrqlite._plan.settings import (
     ddl_may_run_like,
     definition_with_like,

@@ -16,15 +16,12 @@ from operator import itemgetter
 from typing import Any
 
 from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._database.prepare import adapt_row
+from pyrqlite._database.read import read, send_read
+from pyrqlite._database.schema import current_schema
+from pyrqlite._database.session import CallOptions, Outcome, Session, send_statements
 from pyrqlite._engine.execute import execute, execute_with_state
-from pyrqlite._engine.prepare import adapt_row
-from pyrqlite._engine.read import read, send_read
-from pyrqlite._engine.schema import current_schema
-from pyrqlite._engine.session import CallOptions, Outcome, Session, send_statements
 from pyrqlite._engine.settings import apply_settings
-from pyrqlite._engine.transaction.execute import execute_in
-from pyrqlite._engine.transaction.steps import Step
-from pyrqlite._engine.transaction.transaction import Transaction
 from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.pages import ALL, Page, Pages, plan_pages
@@ -34,6 +31,9 @@ from pyrqlite._protocol.spool import ScratchFile
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._transaction.run import execute_in
+from pyrqlite._transaction.steps import Step
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow, TransportError
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 from pyrqlite.types import Value

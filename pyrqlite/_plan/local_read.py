@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pyrqlite._plan.columns import EXACT, known_columns
+from pyrqlite._plan.packing.columns import EXACT, known_columns
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement

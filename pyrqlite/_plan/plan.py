@@ -12,16 +12,8 @@ from typing import Self
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
-from pyrqlite._plan.bulk_insert import has_independent_rows, is_packable
-from pyrqlite._plan.columns import (
-    HEX,
-    ResultColumns,
-    count_columns,
-    known_columns,
-    shows_columns,
-    with_long_reals,
-)
 from pyrqlite._plan.counts import Counts, appended_table, plan_counts
+from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.definitions import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
@@ -34,19 +26,27 @@ from pyrqlite._plan.ordinary import (
     steady_table,
     table_of_certain_rows,
 )
-from pyrqlite._plan.packed_read import PackedRead, columns_query
+from pyrqlite._plan.packing.bulk_insert import has_independent_rows, is_packable
+from pyrqlite._plan.packing.columns import (
+    HEX,
+    ResultColumns,
+    count_columns,
+    known_columns,
+    shows_columns,
+    with_long_reals,
+)
+from pyrqlite._plan.packing.read import PackedRead, columns_query
+from pyrqlite._plan.packing.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.regions import Partition
-from pyrqlite._plan.returning import PackedReturning, makes_rowid, pack_returning
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
-from pyrqlite._plan.syntax import resolution
-from pyrqlite._plan.workspace.covers import NeedsServer
-from pyrqlite._plan.workspace.plan import (
+from pyrqlite._plan.sandbox_plan import (
     Seed,
     WorkspacePlan,
     changed_columns,
     plan_seed,
     plan_workspace,
 )
+from pyrqlite._plan.syntax import resolution
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind

@@ -1,9 +1,9 @@
 """Administration of a cluster."""
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._verify import Report, verify
-from pyrqlite._verify.report import ComparedNode, ComparedRow, TableReport
 from pyrqlite.admin._admin import Admin
+from pyrqlite.admin._verify import Report, verify
+from pyrqlite.admin._verify.report import ComparedNode, ComparedRow, TableReport
 
 __all__ = [
     "Admin",

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._engine.session import DEFAULT
-from pyrqlite._engine.transaction import tracking
+from pyrqlite._database import tracking
+from pyrqlite._database.session import DEFAULT
 from pyrqlite.admin import _backups, _operations
 from pyrqlite.admin._files import (
     File,

@@ -8,9 +8,9 @@ from itertools import filterfalse
 from typing import BinaryIO
 
 from pyrqlite._cluster.send import send_request, unknown_outcome
-from pyrqlite._engine import database_name
-from pyrqlite._engine.session import Session, send_statements
-from pyrqlite._engine.write import invalidate_transactions
+from pyrqlite._database import database_name
+from pyrqlite._database.session import Session, send_statements
+from pyrqlite._database.write import invalidate_transactions
 from pyrqlite._plan.driver_tables import CREATE, create
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, parameters_of
 from pyrqlite._protocol.errors import request_error

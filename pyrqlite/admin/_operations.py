@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness, document, listed_nodes, node_info
 from pyrqlite._cluster.send import send_request, unknown_outcome
+from pyrqlite._database.session import Session, call_options
 from pyrqlite._engine.script import write_script
-from pyrqlite._engine.session import Session, call_options
 from pyrqlite._protocol.errors import http_error
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.io import (

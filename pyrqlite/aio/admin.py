@@ -9,8 +9,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._engine.session import DEFAULT
-from pyrqlite._engine.transaction import tracking
+from pyrqlite._database import tracking
+from pyrqlite._database.session import DEFAULT
 from pyrqlite.admin import _backups, _operations
 from pyrqlite.admin._files import (
     File,

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._connection_base import BaseConnection
-from pyrqlite._engine.attempts import Attempts
-from pyrqlite._engine.database import Database, acquire, check_same_server, release
-from pyrqlite._engine.moves import release_own_locks
-from pyrqlite._engine.read import last_write
-from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.control import (
+from pyrqlite._database.attempts import Attempts
+from pyrqlite._database.database import Database, acquire, check_same_server, release
+from pyrqlite._database.read import last_write
+from pyrqlite._database.session import Session
+from pyrqlite._engine.control import (
     abandon_block,
     close_block,
     commit_open,
@@ -23,6 +22,7 @@ from pyrqlite._engine.transaction.control import (
     pipelining,
     rollback,
 )
+from pyrqlite._engine.moves import release_own_locks
 from pyrqlite._forks import fork_barrier
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template

@@ -16,7 +16,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
 from pyrqlite import events, sqlite3
-from pyrqlite._engine.transaction import versions
+from pyrqlite._database import versions
 from pyrqlite._protocol.messages import Result
 from pyrqlite._protocol.without_foreign_keys import write_request
 from rqlite_embedded import EmbeddedServer, Options

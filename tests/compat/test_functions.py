@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from pyrqlite._plan.workspace.covers import Limits
+from pyrqlite._plan.covers import Limits
 from tests.compat.conftest import Compare
 from tests.servers import RunningServer
 from tests.transactions.clients import counting

@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from pyrqlite._engine.transaction.transaction import Transaction
+from pyrqlite._transaction.transaction import Transaction
 from tests.compat.conftest import Compare
 from tests.servers import RunningServer
 

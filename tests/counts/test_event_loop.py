@@ -13,9 +13,9 @@ import pytest
 
 import pyrqlite
 import pyrqlite.aio
-from pyrqlite._engine.transaction.digest import Digest
-from pyrqlite._engine.transaction.workspace import fetch, workspace
-from pyrqlite._plan.workspace.covers import Layout
+from pyrqlite._plan.covers import Layout
+from pyrqlite._transaction import fetch, workspace
+from pyrqlite._transaction.digest import Digest
 from tests.counts import catalog
 
 ROWS = 16_000

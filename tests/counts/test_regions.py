@@ -15,8 +15,8 @@ from django.db.models import F
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._engine.local import file_freshness, node_file
-from pyrqlite._engine.local import read as local_read
+from pyrqlite._database.local import file_freshness, node_file
+from pyrqlite._database.local import read as local_read
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node

@@ -15,10 +15,10 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
+from pyrqlite._database.send_write import send_write
+from pyrqlite._database.session import Session, call_options
+from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.send_write import send_write
-from pyrqlite._engine.session import Session, call_options
-from pyrqlite._engine.transaction.control import commit_open
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer

@@ -12,7 +12,7 @@ import tenacity
 
 import pyrqlite
 from pyrqlite import OutcomeUnknownError, dbapi2, sqlite3
-from pyrqlite._engine.send_write import send_write
+from pyrqlite._database.send_write import send_write
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer
 from pyrqlite._runner import run

@@ -16,7 +16,7 @@ import tenacity
 
 import pyrqlite
 from pyrqlite import Error, OutcomeUnknownError
-from pyrqlite._engine.transaction.control import rollback
+from pyrqlite._engine.control import rollback
 from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.connection import Connection
 from pyrqlite.node import Node

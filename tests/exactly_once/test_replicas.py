@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._engine.idempotency_keys import IdempotencyKeys
+from pyrqlite._database.idempotency_keys import IdempotencyKeys
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from tests.replicas.nodes import snapshot
 from tests.rqlited import RqlitedNode, wait_until

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._engine.database import forget_clusters
-from pyrqlite._engine.idempotency_keys import (
+from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.idempotency_keys import (
     GENERATION_SECONDS,
     KEPT_GENERATIONS,
     MOST_RENEWALS,

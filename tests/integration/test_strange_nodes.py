@@ -17,7 +17,7 @@ import tenacity
 from pyrqlite import Connection, OperationalError
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import find_leader
-from pyrqlite._engine.session import send_statements
+from pyrqlite._database.session import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, RequestKind, Response

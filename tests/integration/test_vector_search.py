@@ -12,7 +12,7 @@ import pytest
 from sqlalchemy import create_engine
 
 import pyrqlite
-from pyrqlite._verify import verify
+from pyrqlite.admin._verify import verify
 from rqlite_embedded import EmbeddedServer, Options
 from tests.docs.examples import blocks, run
 from tests.rqlited import NodeOptions, running_cluster

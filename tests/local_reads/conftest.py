@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._engine.local import file_freshness, node_file
-from pyrqlite._engine.local import read as local_read
+from pyrqlite._database.local import file_freshness, node_file
+from pyrqlite._database.local import read as local_read
 from tests.fake_clock import FakeClock
 from tests.rqlited import RqlitedNode
 from tests.servers import fresh

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import InterfaceError
-from pyrqlite._engine.local import file_freshness, node_file
+from pyrqlite._database.local import file_freshness, node_file
 from tests.rqlited import RqlitedNode, wait_until
 from tests.transactions.clients import Connect, counting, query
 
@@ -204,7 +204,7 @@ def test_a_backup_is_loaded(
     connect: Connect, path: str, rqlited_node: RqlitedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The database, its clock and its file are replaced by older ones."""
-    monkeypatch.setattr("pyrqlite._engine.local.read._PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr("pyrqlite._database.local.read._PAUSE_SECONDS", 0.0)
     connection = connect(local=path)
     for name in ("old", "new"):
         connection.execute("REPLACE INTO t (id, name) VALUES (1, ?)", (name,))

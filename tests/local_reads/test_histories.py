@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._engine.local import node_file
-from pyrqlite._engine.transaction import locks
+from pyrqlite._database import locks
+from pyrqlite._database.local import node_file
 from tests.rqlited import RqlitedCluster
 from tests.transactions import workload
 from tests.transactions.clients import connecting

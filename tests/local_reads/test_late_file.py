@@ -10,7 +10,7 @@ import apsw
 import pytest
 
 from pyrqlite import Connection, OperationalError, OutcomeUnknownError
-from pyrqlite._engine.local import file_freshness
+from pyrqlite._database.local import file_freshness
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
 from tests.rqlited import RqlitedNode
@@ -142,6 +142,6 @@ def test_it_needs_the_clock_of_a_leader_that_has_applied_all(
         assert level == "linearizable"
         raise OperationalError("no leader")
 
-    monkeypatch.setattr("pyrqlite._engine.local.read.send_query", fail)
+    monkeypatch.setattr("pyrqlite._database.local.read.send_query", fail)
     reopen(late)
     assert query(late, READ) == [("node",)]

@@ -7,7 +7,7 @@ from urllib.parse import quote
 from sqlalchemy import create_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
-from pyrqlite._engine.local import node_file
+from pyrqlite._database.local import node_file
 from tests.rqlited import RqlitedNode
 from tests.transactions.clients import Connect
 from tests.worlds import one_world

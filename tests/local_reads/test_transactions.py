@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._engine.transaction.read_set import Reliance
+from pyrqlite._transaction.read_set import Reliance
 from tests.transactions.clients import Connect, counting, query
 
 BY_KEY = "SELECT name FROM t WHERE id = ?"

@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from unittest import mock
 
 import pyrqlite
-from pyrqlite._engine.database import forget_clusters
+from pyrqlite._database.database import forget_clusters
 from tests.fake_clock import FakeClock
 from tests.model.client import Client
 from tests.model.model import Model

@@ -16,12 +16,12 @@ from tests.properties import SCALE
 
 
 class Sabotage(NamedTuple):
-    target: str  # in `pyrqlite._engine`
+    target: str  # in `pyrqlite`
     replacement: object
     witness: Program  # a short program that needs the rule
 
     def applied(self) -> Any:
-        return mock.patch(f"pyrqlite._engine.{self.target}", self.replacement)
+        return mock.patch(f"pyrqlite.{self.target}", self.replacement)
 
 
 def returns(value: object) -> Callable[..., object]:
@@ -63,15 +63,15 @@ SETUP = (
 GET, RAISE = "SELECT n FROM t WHERE id = 1", "UPDATE t SET n = n + 1 WHERE id = 1"
 WORD, ROWID = "INSERT INTO word VALUES ('a')", "SELECT last_insert_rowid() AS id"
 STALE_READ = history("serializable", f"0 {GET}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
-TRANSACTION = "transaction.transaction.Transaction"
+TRANSACTION = "_transaction.transaction.Transaction"
 SABOTAGES = {
     "unknown is unknown": Sabotage(
-        "outcome.ConnectionState.defer_rowid",
+        "_database.outcome.ConnectionState.defer_rowid",
         returns(None),
         history("serializable", "0 add", f"0 {WORD}", f"0 {ROWID}"),
     ),
     "keys follow time": Sabotage(
-        "key_reservation.key_to_follow",
+        "_database.reservations.key_to_follow",
         flow_returns(0),
         history(
             "serializable",
@@ -81,7 +81,7 @@ SABOTAGES = {
         ),
     ),
     "a write holds for its schema": Sabotage(
-        "schema.fingerprint",
+        "_database.schema.fingerprint",
         returns(None),
         history(
             "serializable",
@@ -93,7 +93,7 @@ SABOTAGES = {
         ),
     ),
     "a restore ends transactions": Sabotage(
-        "transaction.versions.raise_watermark",
+        "_database.versions.raise_watermark",
         lambda clock: ["DELETE FROM _pyrqlite_versions WHERE ? < 0", clock.next()],
         history(
             "serializable",
@@ -108,12 +108,12 @@ SABOTAGES = {
         ),
     ),
     "what was told is compared": Sabotage(
-        "transaction.digest.Digest.matches",
+        "_transaction.digest.Digest.matches",
         returns(True),
         history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
     ),
     "own rows are validated": Sabotage(
-        "transaction.read.validates_own_rows",
+        "_transaction.read.validates_own_rows",
         returns(False),
         history("read committed", f"0 {RAISE}", f"0 {GET}", f"1 {RAISE}", "0 commit"),
     ),
@@ -124,15 +124,15 @@ SABOTAGES = {
     ),
     "failed stays failed": Sabotage(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
     "the commit asserts versions": Sabotage(
-        "transaction.log.Log.asserted", returns({}), STALE_READ
+        "_transaction.log.Log.asserted", returns({}), STALE_READ
     ),
     "a lone client has no conflict": Sabotage(
-        "transaction.commit.needs_replay",
+        "_transaction.commit.needs_replay",
         mock.Mock(side_effect=SerializationError("no")),
         history("serializable", f"0 {RAISE}", "0 commit"),
     ),
     "known is known": Sabotage(
-        "outcome.ConnectionState.note",
+        "_database.outcome.ConnectionState.note",
         lambda state, _: state.forget(),
         history("serializable", "0 add", f"0 {ROWID}"),
     ),
@@ -155,7 +155,7 @@ def test_model_notices_a_missing_replay(checker: Checker) -> None:
     program = history("serializable", f"0 {unusual}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
     with SABOTAGES["the commit asserts versions"].applied():
         assert checker.difference(program) is None
-        with Sabotage("transaction.commit.needs_replay", returns(False), program).applied():
+        with Sabotage("_transaction.commit.needs_replay", returns(False), program).applied():
             assert checker.difference(program)
 
 
@@ -177,7 +177,7 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         tuple(Step(0, "execute", sql) for sql in texts),
         ("autocommit",),
     )
-    with Sabotage("outcome.ConnectionState.note", returns(None), program).applied():
+    with Sabotage("_database.outcome.ConnectionState.note", returns(None), program).applied():
         difference = checker.difference(program)
         assert difference
         source = checker.report(program, difference)

@@ -11,8 +11,8 @@ from unittest import mock
 
 import pytest
 
-from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
-from pyrqlite._plan.workspace.plan import Shows, plan_workspace
+from pyrqlite._plan.sandbox_plan import Shows, plan_workspace
+from pyrqlite._sandbox.sandbox import Sandbox
 from tests.model.program import Call, Mode, Program, Step
 from tests.model.search import Checker
 from tests.model.test_sabotages import returns
@@ -276,9 +276,9 @@ ATTACKS = {
     ),
 }
 
-DEPENDENCIES = "_engine.transaction.workspace.dependencies.Dependencies"
-SANDBOX = "_engine.transaction.workspace.sandbox"
-HOOKS = "_plan.workspace.hooks.Hooks"
+DEPENDENCIES = "_transaction.dependencies.Dependencies"
+SANDBOX = "_sandbox.sandbox"
+HOOKS = "_sandbox.hooks.Hooks"
 
 
 def plan_that_shows_nothing(*arguments: Any) -> object:
@@ -294,20 +294,20 @@ def reset_only_once(sandbox: Sandbox) -> None:
 SABOTAGES = {
     "unique index on some rows": (f"{SANDBOX}.Sandbox.whole_tables", frozenset({"t"})),
     "next transaction": (f"{SANDBOX}.Sandbox.reset", reset_only_once),
-    "claim a job": ("_plan.workspace.writes.depends_on_order", returns(False)),
+    "claim a job": ("_plan.sandbox_writes.depends_on_order", returns(False)),
     "shown row changes": (f"{DEPENDENCIES}._show", returns(None)),
     "updated row is deleted": ("_plan.plan.plan_workspace", plan_that_shows_nothing),
     "rows go through a trigger": (f"{DEPENDENCIES}._with_sources", lambda _, own: [*own]),
-    "returned row changes": ("_engine.transaction.workspace.covers._are_same", returns(True)),
+    "returned row changes": ("_transaction.covers._are_same", returns(True)),
     "INSTEAD OF": (f"{SANDBOX}.Sandbox.mark_stale", returns(None)),
-    "read without a row": ("_plan.workspace.plan._is_only_by_key", returns(True)),
-    "large table": ("_engine.transaction.workspace.fetch._texts", returns([])),
+    "read without a row": ("_plan.sandbox_plan._is_only_by_key", returns(True)),
+    "large table": ("_transaction.fetch._texts", returns([])),
     "unique value": (f"{HOOKS}.duplicates", returns([])),
     "parent": (f"{HOOKS}.parents", returns([])),
     "children": (f"{HOOKS}.children", returns([])),
-    "collation of OLD": ("_plan.workspace.scans.compare_alike", returns(True)),
+    "collation of OLD": ("_plan.scans.compare_alike", returns(True)),
     "automatic key in a trigger": (f"{SANDBOX}.Sandbox._on_automatic_key", returns(None)),
-    "rowids": ("_plan.workspace.scans.Scans._check_rowids", returns(None)),
+    "rowids": ("_plan.scans.Scans._check_rowids", returns(None)),
     "rows of an undone write": (f"{SANDBOX}._truncate", returns(None)),
     "key of an undone write": (f"{DEPENDENCIES}._show", returns(None)),
 }

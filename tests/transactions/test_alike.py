@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, DatabaseError, RowcountWarning
-from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.workspace.dependencies import Dependencies
+from pyrqlite._transaction.dependencies import Dependencies
+from pyrqlite._transaction.transaction import Transaction
 
 ROW = "INSERT INTO part VALUES (1, 'a', 1, 0.1 + 0.2, x'61')"
 RESET = f"""

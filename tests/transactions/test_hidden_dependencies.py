@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, NotSupportedError, SerializationError
-from pyrqlite._engine.prepare import prepare
+from pyrqlite._database.prepare import prepare
 from tests.fake_clock import FakeClock
 from tests.transactions.clients import query
 from tests.worlds import one_world
@@ -131,7 +131,7 @@ def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> N
 def test_an_undone_insert_among_too_many_steps_to_keep(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._engine.transaction.log._MOST_READ_ONLY_STEPS", 1)
+    monkeypatch.setattr("pyrqlite._transaction.log._MOST_READ_ONLY_STEPS", 1)
     one.execute("SAVEPOINT s")
     one.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("ROLLBACK TO s")
@@ -147,13 +147,13 @@ def test_a_write_whose_schema_another_thread_replaces(
     """By its old schema the write would not note the value for the new index."""
 
     def interrupted(*arguments: Any) -> Any:
-        monkeypatch.setattr("pyrqlite._engine.write.prepare", prepare)
+        monkeypatch.setattr("pyrqlite._database.write.prepare", prepare)
         one.execute("CREATE INDEX by_a ON t(a)")
         one.commit()
         assert query(one, "SELECT * FROM t WHERE a = 1") == []
         return prepare(*arguments)
 
-    monkeypatch.setattr("pyrqlite._engine.write.prepare", interrupted)
+    monkeypatch.setattr("pyrqlite._database.write.prepare", interrupted)
     other.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("INSERT INTO k VALUES ('done', 1)")
     with pytest.raises(SerializationError):

@@ -16,8 +16,8 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from pyrqlite._engine.transaction.commit import Commit
-from pyrqlite._engine.transaction.log import Log
+from pyrqlite._transaction.commit import Commit
+from pyrqlite._transaction.log import Log
 from tests.servers import RunningServer
 
 

@@ -14,8 +14,8 @@ import pytest
 from pyrqlite import Connection, OperationalError, SerializationError, _lock_keeper
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.send import send_request
-from pyrqlite._engine import holds
-from pyrqlite._engine.session import send_repeatable
+from pyrqlite._database import holds
+from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Flow, Request, Response, Sleep
@@ -55,7 +55,7 @@ def world() -> World:
 def clock(monkeypatch: pytest.MonkeyPatch, other: Connection) -> Clock:
     made = Clock(other)
     times = SimpleNamespace(monotonic=lambda: made.now)
-    monkeypatch.setattr("pyrqlite._engine.send_write.time", times)
+    monkeypatch.setattr("pyrqlite._database.send_write.time", times)
     monkeypatch.setattr(holds, "Sleep", made.sleep)
     return made
 
@@ -200,7 +200,7 @@ def test_a_waiting_write_is_not_sent_again_and_again(
         bodies.append(request.body or b"")
         return send_request(cluster, request)
 
-    monkeypatch.setattr("pyrqlite._engine.session.send_request", send)
+    monkeypatch.setattr("pyrqlite._database.session.send_request", send)
     clock.each_round = lambda: keep(one) if clock.now < 30 else one.rollback()
     writer.execute("INSERT INTO u(name) VALUES (?)", ["a large value"])
     assert clock.now == 30
@@ -236,7 +236,7 @@ def test_a_migration_that_cannot_commit_any_more_is_not_kept(
         raise KeyboardInterrupt
 
     fill(one)
-    monkeypatch.setattr("pyrqlite._engine.transaction.execute.write_in", press_ctrl_c)
+    monkeypatch.setattr("pyrqlite._transaction.run.write_in", press_ctrl_c)
     with pytest.raises(KeyboardInterrupt):
         one.execute(INSERT)
     assert not one.session.database.locks.holders()
@@ -248,7 +248,7 @@ def test_a_forked_process_leaves_the_hold_to_its_parent(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(one)
-    monkeypatch.setattr("pyrqlite._engine.transaction.locks.os", SimpleNamespace(getpid=lambda: -1))
+    monkeypatch.setattr("pyrqlite._database.locks.os", SimpleNamespace(getpid=lambda: -1))
     one.rollback()
     assert query(other, HOLD)
 
@@ -257,7 +257,7 @@ def test_a_commit_looks_again_after_a_short_wait(
     one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock
 ) -> None:
     fake_clock.be_slow()
-    monkeypatch.setattr("pyrqlite._engine.send_write.time", SimpleNamespace(monotonic=lambda: 0))
+    monkeypatch.setattr("pyrqlite._database.send_write.time", SimpleNamespace(monotonic=lambda: 0))
     writer = connect(max_redirects=8)
     writer.execute("INSERT INTO u(id, name, n) VALUES (77, 'account', 100)")
     writer.commit()

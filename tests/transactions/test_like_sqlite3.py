@@ -268,7 +268,7 @@ def test_impatient_programs_do_not_wait_forever_for_a_dead_one(
     one.execute("INSERT INTO t(id) VALUES (1)")
     with pytest.raises(OperationalError, match="database is locked"):
         connect(isolation_level="", lock_timeout=0, max_redirects=8).execute("DELETE FROM t")
-    monkeypatch.setattr("pyrqlite._engine.transaction.locks._FORGOTTEN_SECONDS", -1.0)
+    monkeypatch.setattr("pyrqlite._database.locks._FORGOTTEN_SECONDS", -1.0)
     connect(isolation_level="", lock_timeout=0, max_redirects=9).execute("DELETE FROM t")
 
 
@@ -276,7 +276,7 @@ def test_the_lock_of_a_dead_client_ends(
     one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nobody waits for as long as it takes, but many try."""
-    monkeypatch.setattr("pyrqlite._engine.transaction.locks._LOCK_SECONDS", 0.2)
+    monkeypatch.setattr("pyrqlite._database.locks._LOCK_SECONDS", 0.2)
     one.execute("INSERT INTO t(id) VALUES (1)")
     # It shares nothing with `one`, for which no keeper answers.
     impatient = connect(isolation_level="", lock_timeout=0, max_redirects=8)

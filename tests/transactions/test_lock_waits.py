@@ -9,8 +9,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._engine.transaction import locks
-from pyrqlite._engine.transaction.lock_queue import LocalQueue, new_holder
+from pyrqlite._database import locks
+from pyrqlite._database.lock_queue import LocalQueue, new_holder
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._transport.io import Request, Sleep
 from tests.plain_http import send_once

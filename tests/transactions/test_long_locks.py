@@ -20,7 +20,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, OperationalError, _lock_keeper, aio
-from pyrqlite._engine.transaction import lock_queue, locks
+from pyrqlite._database import lock_queue, locks
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, Sleep

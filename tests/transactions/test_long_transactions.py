@@ -13,11 +13,11 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
-from pyrqlite._engine.transaction.workspace.fetch import unpack_covers
-from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
-from pyrqlite._engine.transaction.workspace.workspace import Workspace
-from pyrqlite._plan.workspace.covers import Cover
+from pyrqlite._plan.covers import Cover
 from pyrqlite._protocol.messages import Result
+from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._transaction.fetch import unpack_covers
+from pyrqlite._transaction.workspace import Workspace
 from tests.rqlited import NodeOptions, running_node
 from tests.servers import RunningServer, fresh
 from tests.transactions.clients import Connect, Counting, counting, query
@@ -270,7 +270,7 @@ def test_one_warning_names_the_cause(one: Connection) -> None:
 
 def larger_limits() -> Any:
     """As after many dry runs: the workspace runs the transaction again, with the writes that it had left out."""
-    return mock.patch("pyrqlite._engine.transaction.workspace.workspace.scale_for", return_value=4)
+    return mock.patch("pyrqlite._transaction.workspace.scale_for", return_value=4)
 
 
 def test_deferred_violation_stays_when_limits_grow(
@@ -300,7 +300,7 @@ def test_clock_of_a_trigger_is_no_conflict(
     one: Connection, other: Connection, oracle: sqlite3.Connection, clock: str
 ) -> None:
     other.execute(f"CREATE TRIGGER g AFTER UPDATE ON old BEGIN INSERT INTO log SELECT {clock}; END")
-    with mock.patch("pyrqlite._engine.transaction.workspace.sandbox._call", side_effect=range(99)):
+    with mock.patch("pyrqlite._sandbox.sandbox._call", side_effect=range(99)):
         one.execute("UPDATE old SET a = 7 WHERE id = 5")
         assert query(one, "SELECT * FROM log") == [(0,)]
         one.executemany("INSERT INTO counted VALUES (?, NULL)", [(n,) for n in range(9, 2100)])

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._engine.transaction import locks
+from pyrqlite._database import locks
 from pyrqlite.connection import run_transaction
 from tests.rqlited import RqlitedCluster
 from tests.transactions import workload

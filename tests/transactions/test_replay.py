@@ -9,9 +9,9 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
-from pyrqlite._engine.transaction.log import Log
-from pyrqlite._engine.transaction.workspace.covers import Covers
-from pyrqlite._engine.transaction.workspace.sandbox import Sandbox
+from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._transaction.covers import Covers
+from pyrqlite._transaction.log import Log
 from tests.fake_clock import FakeClock
 from tests.plain_http import send_once
 from tests.servers import RunningServer

@@ -62,7 +62,7 @@ def test_a_value_that_looks_like_a_marker_gives_the_error_of_sqlite(
 def test_a_write_gives_up_if_the_schema_is_old_each_time(
     other: Connection, monkeypatch: pytest.MonkeyPatch, call: Callable[[Connection, str], object]
 ) -> None:
-    monkeypatch.setattr("pyrqlite._engine.schema.fingerprint", lambda *_: Fingerprint("1", ()))
+    monkeypatch.setattr("pyrqlite._database.schema.fingerprint", lambda *_: Fingerprint("1", ()))
     limit_requests(other)
     with pytest.raises(OperationalError, match="database schema has changed"):
         call(other, "INSERT INTO plain VALUES (1, 2)")

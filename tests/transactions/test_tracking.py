@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._engine.transaction import tracking
+from pyrqlite._database import tracking
 from tests.fake_clock import FakeClock
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer

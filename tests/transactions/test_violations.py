@@ -17,7 +17,7 @@ from pyrqlite import (
     OperationalError,
     SerializationError,
 )
-from pyrqlite._engine.transaction.log import Log
+from pyrqlite._transaction.log import Log
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, query
 

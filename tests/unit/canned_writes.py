@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from pyrqlite._engine import schema, send_write
-from pyrqlite._engine.session import send_statements
+from pyrqlite._database import schema, send_write
+from pyrqlite._database.session import send_statements
 from pyrqlite._transport.io import RequestKind
 
 

@@ -13,7 +13,7 @@ import tenacity
 import pyrqlite
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._engine.session import CallOptions, Session, call_options
+from pyrqlite._database.session import CallOptions, Session, call_options
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._runner import Sender, run
 from pyrqlite._sql.schema import Schema

@@ -176,7 +176,7 @@ def test_a_text_that_comes_with_a_connection_is_sql(code: str) -> None:
 # The searches that remain. The list must be exact, so it cannot hide a new one.
 KNOWN_SEARCHES = {
     # The driver's own first statement, which no text of a program can begin with.
-    "pyrqlite/_engine/dry_run.py": 1,
+    "pyrqlite/_database/dry_run.py": 1,
     # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
     "django_rqlite/bindings.py": 5,
     # Django's introspection parses definitions itself, and needs them shorter.

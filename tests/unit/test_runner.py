@@ -13,7 +13,7 @@ from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.send import send_request
-from pyrqlite._engine.send_write import send_write
+from pyrqlite._database.send_write import send_write
 from pyrqlite._forks import with_lock
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run

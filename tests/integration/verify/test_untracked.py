@@ -50,8 +50,10 @@ def test_writes_while_it_watches(
             for sql in foreign:
                 client.send("POST", "/db/execute", json.dumps([sql]).encode())
 
-    monkeypatch.setattr("pyrqlite._verify.untracked_writes.time", SimpleNamespace(sleep=write))
-    monkeypatch.setattr("pyrqlite._verify.tables._MOST_BYTES", 3)
+    monkeypatch.setattr(
+        "pyrqlite.admin._verify.untracked_writes.time", SimpleNamespace(sleep=write)
+    )
+    monkeypatch.setattr("pyrqlite.admin._verify.tables._MOST_BYTES", 3)
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.executescript(TABLES)
         connection.admin.track("tracked")

@@ -23,7 +23,7 @@ from pyrqlite import (
     UnreachableError,
 )
 from pyrqlite._cluster.node_info import NodeInfo
-from pyrqlite._engine.session import Session
+from pyrqlite._database.session import Session
 from pyrqlite._transport.io import AnswerLost, Flow, NotSent, Request
 from pyrqlite.admin import _backups, _operations
 from pyrqlite.admin._backups import BackupFormat

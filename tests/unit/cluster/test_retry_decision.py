@@ -11,8 +11,8 @@ import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._cluster.retry_decision import Action, Failure, action_after
-from pyrqlite._engine.send_write import send_write
-from pyrqlite._engine.session import send_statements
+from pyrqlite._database.send_write import send_write
+from pyrqlite._database.session import send_statements
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind

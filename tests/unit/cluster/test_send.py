@@ -19,7 +19,7 @@ from pyrqlite import (
     ProgrammingError,
 )
 from pyrqlite._cluster.send import send_request
-from pyrqlite._engine.session import send_statements
+from pyrqlite._database.session import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.errors import Error, NoLeaderError, UnreachableError

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pyrqlite import NotSupportedError
+from pyrqlite._database.session import Session
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import Session
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._transport.io import Request
 from pyrqlite.node import Node

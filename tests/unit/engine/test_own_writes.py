@@ -6,9 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from pyrqlite._engine import own_writes
-from pyrqlite._engine.session import Session, send_query, send_repeatable
-from pyrqlite._engine.transaction import versions
+from pyrqlite._database import own_writes, versions
+from pyrqlite._database.session import Session, send_query, send_repeatable
 from tests.unit.nodes import Nodes, Reply, failed_request, no_leader, results, session
 
 pytestmark = pytest.mark.usefixtures("fake_clock")

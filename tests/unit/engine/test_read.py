@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from pyrqlite import DatabaseError, DataError, InterfaceError, OperationalError, ProgrammingError
+from pyrqlite._database.session import Outcome, Session
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import Outcome, Session
 from pyrqlite._plan.driver_tables import VERSIONS, create
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Nodes, options_of, results, session

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from pyrqlite._database.session import Session
+from pyrqlite._database.versions import END_HOLD, TAKE_LOCK
+from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import Session
-from pyrqlite._engine.transaction.control import commit_open
-from pyrqlite._engine.transaction.transaction import Transaction
-from pyrqlite._engine.transaction.versions import END_HOLD, TAKE_LOCK
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import AnswerLost
 from pyrqlite.errors import (
     DatabaseError,
@@ -195,7 +195,7 @@ class TestCommit:
         self, made: Session, monkeypatch: pytest.MonkeyPatch, waited: int
     ) -> None:
         clock = SimpleNamespace(monotonic=chain([0], repeat(waited)).__next__)
-        monkeypatch.setattr("pyrqlite._engine.send_write.time", clock)
+        monkeypatch.setattr("pyrqlite._database.send_write.time", clock)
         nodes = Nodes(HELD, results({}, {}), applied(WROTE))
         nodes.play(commit_open(made))
         [sent, _] = nodes.sent[1].statements

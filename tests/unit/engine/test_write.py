@@ -19,9 +19,9 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
+from pyrqlite._database.session import Outcome, Session
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
-from pyrqlite._engine.session import Outcome, Session
 from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._transport.io import AnswerLost
 from tests.unit.local_node import LocalNode

@@ -15,9 +15,9 @@ import apsw
 import pytest
 
 from pyrqlite import InterfaceError, _forks
-from pyrqlite._engine.local import node_file
-from pyrqlite._engine.local.node_file import FileRows, Known, NodeFile
-from pyrqlite._engine.transaction import versions
+from pyrqlite._database import versions
+from pyrqlite._database.local import node_file
+from pyrqlite._database.local.node_file import FileRows, Known, NodeFile
 from pyrqlite._plan.access import UNKNOWN
 from pyrqlite._plan.driver_tables import VERSIONS, create
 from pyrqlite._plan.plan import access_of

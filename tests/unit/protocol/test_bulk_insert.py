@@ -9,8 +9,8 @@ import apsw
 import pytest
 
 from pyrqlite import DataError
-from pyrqlite._engine.prepare import adapt_rows
-from pyrqlite._plan import bulk_insert
+from pyrqlite._database.prepare import adapt_rows
+from pyrqlite._plan.packing import bulk_insert
 from pyrqlite._sql.statement import parse
 
 LIMIT = 10**9

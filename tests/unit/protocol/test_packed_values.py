@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite import OperationalError
-from pyrqlite._plan.columns import EXACT, HEX, count_columns, known_columns
-from pyrqlite._plan.packed_read import (
+from pyrqlite._plan.packing.columns import EXACT, HEX, count_columns, known_columns
+from pyrqlite._plan.packing.read import (
     WrongForm,
     columns_query,
     names_query,

@@ -8,17 +8,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._engine.transaction import log as log_module
-from pyrqlite._engine.transaction import read_set as read_set_module
-from pyrqlite._engine.transaction.digest import Digest
-from pyrqlite._engine.transaction.log import Log
-from pyrqlite._engine.transaction.mode import Isolation
-from pyrqlite._engine.transaction.read_set import Reliance
-from pyrqlite._engine.transaction.steps import Step, Write
+from pyrqlite._database.mode import Isolation
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
+from pyrqlite._transaction import log as log_module
+from pyrqlite._transaction import read_set as read_set_module
+from pyrqlite._transaction.digest import Digest
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.steps import Step, Write
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
 from tests.properties import examples
 from tests.unit.transaction.random_sql import Database

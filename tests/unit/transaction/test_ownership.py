@@ -34,7 +34,7 @@ def changed_fields(source: str) -> Iterator[str]:
 
 def test_no_other_module_sets_a_field() -> None:
     files = [file for file in PACKAGE.rglob("*.py") if any(changed_fields(file.read_text("utf-8")))]
-    assert files == [PACKAGE / "_engine/transaction/transaction.py"]
+    assert files == [PACKAGE / "_transaction/transaction.py"]
 
 
 @pytest.mark.parametrize(

@@ -8,12 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import access, regions
+from pyrqlite._plan import access, cover_regions, regions
+from pyrqlite._plan.covers import Cover
 from pyrqlite._plan.footprint import Footprints
 from pyrqlite._plan.plan import access_of
-from pyrqlite._plan.workspace import regions as cover_regions
-from pyrqlite._plan.workspace.covers import Cover
-from pyrqlite._plan.workspace.plan import layouts_of
+from pyrqlite._plan.sandbox_plan import layouts_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.properties import examples

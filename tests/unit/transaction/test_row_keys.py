@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._engine.key_ranges import KeyRanges
-from pyrqlite._engine.prepare import adapt_row
+from pyrqlite._database.key_ranges import KeyRanges
+from pyrqlite._database.prepare import adapt_row
 from pyrqlite._plan.row_keys import (
     FORGET_ROW_KEYS,
     KEY_TAKEN,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import apsw
 
-from pyrqlite._engine.transaction.workspace.sandbox import Attempt, Sandbox
+from pyrqlite._plan.covers import Cover
 from pyrqlite._plan.plan import plan
-from pyrqlite._plan.workspace.covers import Cover
+from pyrqlite._sandbox.sandbox import Attempt, Sandbox
 from pyrqlite._sql.statement import parse
 from tests.unit.sql.sqlite_oracle import schema_of
 

@@ -8,8 +8,8 @@ from itertools import count
 
 import pytest
 
-from pyrqlite._engine.transaction import versions
-from pyrqlite._engine.transaction.versions import (
+from pyrqlite._database import versions
+from pyrqlite._database.versions import (
     Clock,
     changed_regions,
     check_and_note,

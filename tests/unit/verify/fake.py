@@ -16,8 +16,8 @@ import apsw.ext
 
 from pyrqlite._runner import run
 from pyrqlite._transport.io import NotSent, Request, Response
-from pyrqlite._verify.report import ComparedRow
 from pyrqlite.admin import Report, verify
+from pyrqlite.admin._verify.report import ComparedRow
 from pyrqlite.node import Node
 
 _BLOB = re.compile(r"x'([0-9a-f]*)'")

@@ -1,0 +1,1 @@
+"""Send statements to one database: reads, writes, dry runs and locks. It knows no transaction."""

@@ -1,0 +1,94 @@
+"""The option `local` of one database: its file, and whether the clock that it has to reach is known."""
+
+from __future__ import annotations
+
+from time import monotonic
+from typing import Any
+
+from pyrqlite._database.local import node_file
+from pyrqlite._database.local.node_file import NodeFile
+from pyrqlite._forks import with_lock
+
+# For so long the file may lack what other clients have written.
+CLOCK_SECONDS = 1.0
+# Connections that differ in their user or in other options have one each.
+_in_use: set[FileFreshness] = set()
+
+
+class FileFreshness:
+    """How fresh a node's file has to be to answer reads, for the connections of one database.
+
+    The file answers reads once its clock has reached the latest time that this process knows: that of its own
+    writes, of every answer of the leader, and what the leader says when it is asked. It is asked each second, after
+    each opening of the file (a node that has restarted shows older rows for a while), and after a write whose time
+    is not known.
+    """
+
+    _lock: Any
+
+    def __init__(self, path: str) -> None:
+        with_lock(self)
+        self._path = path
+        self.file: NodeFile | None = None
+        # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
+        self.database = 0
+        self._unseen_writes = 0
+        self._asked_in = (0, 0)
+        self._valid_until = self._retry_at = 0.0
+        if path != "auto":
+            self.open(path)
+        _in_use.add(self)
+
+    def open(self, path: str) -> NodeFile:
+        """Use the file at this path. Raises InterfaceError if this process must not open it."""
+        node_file.check_access(path)
+        with self._lock:  # several threads may have found it
+            if self.file is None:
+                self.file = node_file.acquire(path)
+                self._retry_at = 0.0
+            return self.file
+
+    def close(self) -> None:
+        """Release the file."""
+        _in_use.discard(self)
+        if self.file is not None:
+            node_file.release(self.file)
+
+    @property
+    def state(self) -> tuple[int, int]:
+        """What changes when the leader has to be asked again."""
+        return (self.file.generation if self.file is not None else 0, self._unseen_writes)
+
+    def knows_clock(self) -> bool:
+        """Return whether the leader has been asked for its clock lately enough."""
+        return (
+            monotonic() < self._valid_until
+            and self.file is not None
+            and self._asked_in == (self.file.generation, self._unseen_writes)  # `state`, but faster
+        )
+
+    @property
+    def is_same(self) -> bool:
+        """Whether nothing has happened since then that makes the latest known time too early."""
+        return self._asked_in == self.state
+
+    def note_clock(self, state: tuple[int, int], asked_at: float, database: int) -> None:
+        """Note that the leader was asked for its clock at this time by monotonic(), in this `state`."""
+        self.database, self._asked_in = database, state
+        self._valid_until, self._retry_at = asked_at + CLOCK_SECONDS, 0.0
+
+    def note_write(self, *, knows_time: bool) -> None:
+        """Note that this process has written something. The other users of the file never know at what time."""
+        for each in [*_in_use]:
+            if each._path == self._path and not (knows_time and each is self):
+                with each._lock:
+                    each._unseen_writes += 1
+
+    def pause(self, seconds: float) -> None:
+        """Ask neither the leader nor for a file for so long, or until the present question is answered."""
+        self._retry_at = monotonic() + seconds
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether to ask later."""
+        return monotonic() < self._retry_at

@@ -1,0 +1,153 @@
+"""Prepare a statement for sending, so that it means the same on every node and at every replay."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from itertools import chain
+from typing import Any
+
+from pyrqlite._database.session import CallOptions, Session
+from pyrqlite._plan.counts import changing_call
+from pyrqlite._plan.determinism.constants import Constants
+from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze
+from pyrqlite._plan.determinism.random_values import MANY_ROWS
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.syntax import ends_with_returning
+from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse, parse_once
+from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
+from pyrqlite.types import AS_THEY_ARE, Value, adapt
+
+# The values for each run of a statement, in the order of their numbers. `execute` has one row.
+Rows = Sequence[Sequence[Value]]
+
+
+def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[Value]:
+    """Return a copy of the parameters as SQLite's values. No later step calls an adapter again."""
+    return _adapt(statement.placeholders.arrange(parameters))
+
+
+def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
+    """Adapt each row before the next one is made: a generator may reuse its dict, or a buffer in it."""
+    placeholders = statement.placeholders
+    if type(rows) is list:  # it is complete, and one look at all rows is faster
+        arranged: Sequence[Any] = placeholders.arrange_all(rows)
+        if AS_THEY_ARE.issuperset(map(type, chain.from_iterable(arranged))):
+            return list(map(tuple, arranged))
+        return list(map(_adapt, arranged))
+    width = None if placeholders.has_names else placeholders.count
+    adapted: list[Sequence[Any]] = []
+    for row in rows:
+        if type(row) is tuple and len(row) == width:
+            for value in row:
+                if type(value) not in AS_THEY_ARE:
+                    break
+            else:  # nothing in it can change, and a copy would double the time of the driver
+                adapted.append(row)
+                continue
+        adapted.append(_adapt(placeholders.arrange(row)))
+    return adapted
+
+
+def _adapt(values: Sequence[Any]) -> Sequence[Value]:
+    return [value if type(value) in AS_THEY_ARE else adapt(value) for value in values]
+
+
+def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
+    """Remove a RETURNING that nobody reads. With it, the server would report the count of the write before."""
+    if not ends_with_returning(statement):
+        return statement, rows
+    statement = parse(statement.without_returning)
+    return statement, [values[: statement.placeholders.count] for values in rows]
+
+
+@dataclass(slots=True)
+class Prepared:
+    """A statement and its values after each step of the preparation."""
+
+    original: Statement
+    schema: Schema | None  # that it was prepared for
+    completed: Plan  # with DEFAULTs; its text is the same every time
+    given: Rows  # the values for `completed`
+    frozen: Statement  # with constants in place of clocks and random numbers
+    rows: Rows  # the values for `frozen`
+    statement: Statement  # as it is sent for the first row, which is usually the only one
+    values: Sequence[Value]  # as they are sent with `statement`
+
+    @property
+    def is_single(self) -> bool:
+        """Whether the statement runs once."""
+        return len(self.rows) == 1
+
+
+def prepare(
+    session: Session,
+    plan: Plan,
+    rows: Rows,
+    options: CallOptions,
+    *,
+    constant: bool = False,
+    state: ConnectionValues | None = None,
+) -> Prepared:
+    """Complete an INSERT, and replace clocks and random numbers by constants.
+
+    There has to be a row. With `constant` the clocks of queries are replaced too. A script has its own `state`.
+    """
+    statement, schema = plan.statement, plan.schema
+    frozen, completed, given = statement, plan, rows
+    # The server does not replace clocks in a write with RETURNING: its parser never sees it.
+    if options.freeze or statement.has_returning:
+        _check(session, plan.constants, options)
+        completed, calls = plan.completed or plan, plan.constants.calls
+        # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
+        is_read = statement.kind is StatementKind.READ and not constant
+        if completed is not plan or calls.uses_state or (calls.all and not is_read):
+            sources, original = context(session, schema), (statement, plan.calls)
+            if state is not None:
+                sources = replace(sources, connection=state)
+            elif calls.uses_state and isinstance(completed, WritePlan):
+                _refuse_changing_state(completed, len(rows))
+            text, rows = freeze(completed.statement, rows, sources, original, calls)
+            frozen = completed.statement
+            if text != frozen.text:
+                frozen = statement.variant(text) if calls.lasts_a_second else parse_once(text)
+    sent, bound = frozen, bind_stored(rows[0])
+    if bound.templates:
+        sent = frozen.variant(apply_templates(frozen.text, frozen.placeholders, bound.templates))
+    return Prepared(statement, schema, completed, given, frozen, rows, sent, bound.values)
+
+
+def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
+    if function := changing_call(plan.statement, plan.calls, plan.counts, runs):
+        raise NotSupportedError(
+            f"this write changes {function}() from row to row, so the driver cannot replace it by one value: "
+            f"run SELECT {function}() first, and bind the result"
+        )
+
+
+def _check(session: Session, constants: Constants, options: CallOptions) -> None:
+    """Warn of what would differ between nodes in spite of constants, once for each cause and database."""
+    if constants.counts_rows and options.queue:  # nobody would hear that the server has refused it
+        raise NotSupportedError(f"a queued write cannot count its rows, and {MANY_ROWS}")
+    warned = session.database.warned
+    for cause in constants.causes:
+        if cause.key not in warned:
+            warned.add(cause.key)
+            warn(cause.message, DeterminismWarning)
+
+
+def context(session: Session, schema: Schema | None) -> Context:
+    """Return the sources of frozen values: the client's clock, random bytes, the connection's last counts."""
+    state = session.state
+    clock = session.options.clock or time.time
+    return Context(
+        datetime.fromtimestamp(clock(), UTC),
+        os.urandom,
+        ConnectionValues(state.last_insert_rowid, state.changes, state.total_changes),
+        schema,
+    )

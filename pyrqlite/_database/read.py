@@ -1,0 +1,252 @@
+"""Reads: packed by SQLite, or in the server's own form."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from time import monotonic
+
+from pyrqlite._database import versions
+from pyrqlite._database.database import Database
+from pyrqlite._database.dry_run import DryRun
+from pyrqlite._database.local.read import options_after, read_local, refresh_local
+from pyrqlite._database.schema import current_schema
+from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_statements
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.packing.read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import as_transaction
+from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, item
+from pyrqlite._protocol.spool import SpooledItem
+from pyrqlite._sql.pragma import pragma_name
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Query, StatementKind
+from pyrqlite._transport.io import Flow, RequestKind
+from pyrqlite.errors import DatabaseError, InternalError, ProgrammingError
+
+# Sends statements, and returns an answer with as many results.
+ItemSender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
+
+
+@dataclass(slots=True)
+class Snapshot:
+    """Statements that are run before a read, in the same snapshot, and their results. The first asks for the clock.
+
+    A local file may answer the query only if its `access` is given. Then `times` has the versions in the file.
+    `answered` has the statements of the read itself, each with its result.
+    """
+
+    items: Sequence[Item] = ()
+    access: Access | None = None
+    fetches: Sequence[Item] = ()  # those of `items` that bring a whole row for the workspace
+    results: Sequence[Result] = ()
+    times: Mapping[str, int] | None = None
+    answered: Sequence[tuple[Item, Result]] = ()
+
+    def send(self, send: ItemSender, items: Sequence[Item]) -> Flow[Sequence[Result]]:
+        """Send the statements of a read after its own, and return their results."""
+        self.answered = ()
+        results = (yield from send([*self.items, *items])).results
+        self.results, results = results[: len(self.items)], results[len(self.items) :]
+        self.answered = [*zip(items, results, strict=False)]
+        return results
+
+    def send_by_key(self, send: ItemSender, query: Item) -> Flow[Sequence[Result]]:
+        """Do the same for the clock and a query in the form `ByKey`, as one statement.
+
+        The server takes a quarter less time for it than for two in a transaction.
+        """
+        text, *values = [query] if isinstance(query, str) else query
+        self.answered = ()
+        [result] = (yield from send([[f"{versions.TIME} UNION ALL {text}", *values]])).results
+        if result.error is not None:  # an error needs a time too
+            return (yield from self.send(send, [query]))
+        time = result.values.pop(0)
+        self.results = [Result([], [], [time + result.values[0]], None, 0, None)]
+        self.answered = [(query, result)]
+        return [result]
+
+
+def read(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
+) -> Flow[Outcome]:
+    """Return the rows of a SELECT or VALUES, exact."""
+    local = session.database.local
+    if local is not None:
+        if options.allows_local and (snapshot is None or snapshot.access is not None):
+            found = read_local(session, local, query, options, snapshot)
+            if found is None and (yield from refresh_local(session, local, query)):
+                found = read_local(session, local, query, options, snapshot)
+            if found is not None:
+                return found
+        options = options_after(session, options)
+    if options.at_least is None:
+        return (yield from _read_at_node(session, query, options, snapshot))
+    return (yield from _read_not_older(session, query, options, snapshot, _read_at_node))
+
+
+def _read_not_older(
+    session: Session,
+    query: Query,
+    options: CallOptions,
+    snapshot: Snapshot | None,
+    reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
+) -> Flow[Outcome]:
+    """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
+    if options.at_least is None:
+        return (yield from reader(session, query, options, snapshot))
+    if snapshot is None or not snapshot.items:
+        snapshot = Snapshot([versions.CLOCK])
+    clock = session.database.clock
+    try:
+        outcome = yield from reader(session, query, options, snapshot)
+    except DatabaseError:  # perhaps because of what the node has not applied yet
+        if not snapshot.results or clock.read(snapshot.results[0]) >= options.at_least:
+            raise
+    else:
+        if clock.read(snapshot.results[0]) >= options.at_least:
+            return outcome
+    # A new leader may not have applied the write either: at this level it does that first.
+    options = options.replace(level="linearizable", freshness=None, freshness_strict=False)
+    return (yield from reader(session, query, options, snapshot))
+
+
+def send_read(session: Session, options: CallOptions, items: Sequence[Item]) -> Flow[Answer]:
+    """Send queries for one snapshot to the node that the options ask for."""
+    endpoint = options.read_endpoint
+    if len(items) > 1:
+        endpoint = as_transaction(endpoint)
+    return send_statements(session, endpoint, items, options.timeout, options.read_kind)
+
+
+def _read_at_node(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+) -> Flow[Outcome]:
+    database = session.database
+    cache = database.schema_cache
+    is_fresh = monotonic() < cache.expires_at
+    # A read that any node may answer must work without a leader, which loading the schema needs.
+    if (
+        not is_fresh
+        and options.read_kind is RequestKind.READ
+        and ReadPlan.of(query.original, None).shows_columns
+    ):
+        is_fresh = (yield from current_schema(session)) is not None
+    packed = _packed(database, query, cache.schema if is_fresh else None)
+    spools = options.batch_rows > 0
+    while True:
+        send = partial(send_read, session, options)
+        try:
+            return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
+        except OldSchema:
+            if options.read_kind.led:
+                cache.expire()
+            elif packed.columns is not None:  # this node may count versions in its own way
+                database.width(hash(query.statement.text)).columns = len(packed.columns.packings)
+            packed = _packed(database, query, None, asks=True)
+        except ProgrammingError as error:
+            # A node that has just started may not know its tables yet. The level none asks for what the node has.
+            if "no such table" not in str(error) or options.level in ("none", "strong"):
+                raise
+            options = options.replace(level="strong", freshness=None, freshness_strict=False)
+
+
+def _packed(
+    database: Database, query: Query, schema: Schema | None, *, asks: bool = False
+) -> PackedRead:
+    """Return the form of a query. If it `asks`, the server has to tell its columns."""
+    width = database.width(hash(query.statement.text)).columns
+    capabilities = database.capabilities
+    # The first read expects a new server. `read_rows` repeats it if that was wrong.
+    is_old = capabilities.sqlite_version is not None and not capabilities.has_exact_json_reals
+    return ReadPlan.of(query.original, schema).packed(query.statement, width, asks, is_old)
+
+
+def last_write(session: Session) -> Flow[int]:
+    """Return the time of the last write to the database, for the option `at_least`."""
+    answer = yield from send_query(session, [versions.CLOCK], "linearizable")
+    return session.database.clock.read(answer.results[0])
+
+
+def read_rows(
+    session: Session,
+    query: Query,
+    send: ItemSender,
+    snapshot: Snapshot | None = None,
+    read: PackedRead | None = None,
+    *,
+    spools: bool = False,
+) -> Flow[Outcome]:
+    """Return the rows of a query that is sent by `send`, exact. If it `spools`, many rows stay in a file."""
+    database = session.database
+    text = query.statement.text
+    read = read or _packed(database, query, None, asks=True)
+    capabilities = database.capabilities
+    errors = "surrogateescape" if session.has_text_factory else "strict"
+    for _ in range(5):
+        items = read.items(query.values)
+        if spools and read.is_by_column:
+            items[-1] = SpooledItem(items[-1])
+        is_first = capabilities.sqlite_version is None
+        if is_first:
+            items.append(CAPABILITIES_QUERY)
+        if snapshot is None:
+            results: Sequence[Result] = (yield from send(items)).results
+        elif read.is_by_key and len(items) == len(snapshot.items) == 1 and database.clock.latest:
+            results = yield from snapshot.send_by_key(send, items[0])
+        else:
+            results = yield from snapshot.send(send, items)
+        if is_first and len(results) == len(items):  # a dry run ends at an error
+            *results, found = results
+            capabilities.note_result(found)
+        if not (read.long_reals or capabilities.has_exact_json_reals):
+            read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
+            continue
+        try:
+            described, rows = read.answer(results, errors)
+            return Outcome(described, rows, len(rows))
+        except WrongForm as wrong:
+            read = PackedRead(query, None, wrong.width, wrong.packing, long_reals=read.long_reals)
+            database.width(hash(text)).columns = wrong.width
+    raise InternalError(
+        "the columns of a query changed with every attempt to read it: run it again"
+    )
+
+
+def read_plain(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
+) -> Flow[Outcome]:
+    """Return the rows of a PRAGMA or EXPLAIN, which cannot be packed."""
+    return _read_not_older(session, query, options, snapshot, _read_plain_at_node)
+
+
+def _read_plain_at_node(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+) -> Flow[Outcome]:
+    # Only the server's parser recognizes an EXPLAIN.
+    is_explain = query.statement.kind is StatementKind.EXPLAIN
+    endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=is_explain)
+    text = query.statement.text
+    if (
+        query.statement.kind is StatementKind.PRAGMA
+        and pragma_name(query.statement) == "journal_mode"
+    ):
+        text = "SELECT * FROM pragma_journal_mode"  # older servers take the PRAGMA for a write
+    # PRAGMA index_list and its like do not notice by themselves that the schema has changed.
+    items = [RELOAD_SCHEMA, item(text, query.values)]
+    send = partial(
+        send_statements, session, endpoint, timeout=options.timeout, kind=options.read_kind
+    )
+    results = yield from (snapshot or Snapshot()).send(send, items)
+    return decode(results[-1])
+
+
+def decode(result: Result) -> Outcome:
+    """Return what a result in the server's own form says; raises the statement's error."""
+    result.check()
+    if result.columns is None:
+        return Outcome()
+    rows = decode_rows(result)
+    return Outcome(list(zip(result.columns, result.types, strict=True)), rows, len(rows))

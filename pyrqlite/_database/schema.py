@@ -1,0 +1,166 @@
+"""Load the schema: once for all connections of a process, and again when it may be old."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from time import monotonic
+
+from pyrqlite._database import tracking, versions
+from pyrqlite._database.dry_run import dry_run
+from pyrqlite._database.session import Session, send_query, send_repeatable
+from pyrqlite._plan.access import DEFINITION
+from pyrqlite._plan.definitions import Fingerprint, fingerprint
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import OperationalError
+
+_DEFINITIONS_AND_VERSION = SCHEMA_QUERIES[:2]
+
+
+def current_schema(session: Session) -> Flow[Schema | None]:
+    """Return the schema as it was at most a minute ago; None if the user may not read it.
+
+    It is read at the level strong: at any other level, a node that has just started may show an older one.
+    """
+    cache = session.database.schema_cache
+    if cache.is_fresh() or (yield from _confirm(session)):
+        return cache.schema
+    repairs = yield from _load(session)
+    if repairs and (yield from _repair_tracking(session, repairs)):
+        yield from _load(session)
+    return cache.schema
+
+
+def _confirm(session: Session) -> Flow[bool]:
+    """Return whether the schema was only in doubt, and is that of the leader. This takes no Raft entry."""
+    cache = session.database.schema_cache
+    if monotonic() >= cache.doubted_until:
+        return False
+    answer = yield from send_query(session, _DEFINITIONS_AND_VERSION)
+    if _digest(answer.results) == cache.digest:
+        cache.expires_at = cache.doubted_until  # 0 if it has expired meanwhile
+    return cache.is_fresh()
+
+
+def _digest(results: Sequence[Result]) -> int:
+    return hash(str([result.values for result in results[: len(_DEFINITIONS_AND_VERSION)]]))
+
+
+def _load(session: Session) -> Flow[list[str]]:
+    """Put the schema in the cache. Return the statements that give tracked tables their triggers back."""
+    cache = session.database.schema_cache
+    items: list[Item] = [*SCHEMA_QUERIES, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
+    try:
+        answer = yield from send_query(session, items, "strong")
+    except OperationalError as error:
+        if error.http_status != 401:
+            raise
+        cache.put(None)
+        return []
+    *results, capabilities, clock = answer.results
+    session.database.capabilities.note_result(capabilities)
+    schema, tracked = schema_from_results(results, cache.schema), tracking.names_in(clock)
+    session.database.created_tables.clear()
+    cache.put(schema, session.database.clock.read(clock))
+    cache.digest = _digest(results)
+    session.database.clock.has_tracking = bool(tracked)
+    return tracking.repairs(schema, tracked)
+
+
+def _repair_tracking(session: Session, repairs: Sequence[str]) -> Flow[bool]:
+    """Return whether the repairs were applied. If not (the user may only read), the next load tries again."""
+    # Other programs may have written while the triggers were missing.
+    watermark, note = versions.watermark_and_note(session.database.clock, DEFINITION.write_set)
+    items = [watermark, *repairs, note]
+    try:
+        answer = yield from send_repeatable(session, items, EXECUTE._replace(is_transaction=True))
+    except OperationalError as error:
+        if error.http_status != 401:
+            raise
+        return False
+    return first_error(answer.results) is None
+
+
+def note_schema_change(session: Session) -> Flow[None]:
+    """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
+    session.database.expire_schema()
+    if session.database.clock.has_tracking:
+        # The DDL is applied, and must not look as if it had failed.
+        with suppress(OperationalError):
+            yield from current_schema(session)
+
+
+def check_version(session: Session, version: int, *, is_of_leader: bool) -> None:
+    """Let the cached schema expire if a node has another version of it."""
+    cache = session.database.schema_cache
+    if cache.schema is None or version == cache.schema.version:
+        return
+    if is_of_leader:
+        cache.expire()
+    elif version not in cache.other_versions:  # it may lag, or count in its own way
+        cache.other_versions.add(version)
+        cache.doubt()
+
+
+def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
+    """Return what a write has to assert if it was planned with these tables and views of a schema."""
+    return None if schema is None or not names else fingerprint(schema, names)
+
+
+def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
+    """Return whether the leader has other definitions than these, by a plain read."""
+    if expected is None:
+        return False
+    answer = yield from send_query(session, [[f"SELECT {expected.differs}", *expected.values]])
+    return bool(answer.results[0].check().values[0][0])
+
+
+def schema_from_results(results: Sequence[Result], previous: Schema | None) -> Schema:
+    """Return the schema from the results of SCHEMA_QUERIES. It shares what is the same with the previous one."""
+    texts = [result.check().values[0][0] for result in results]
+    return schema_from_rows(texts, previous)
+
+
+def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema) -> Flow[Schema]:
+    """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
+    [definitions] = (yield from send(SCHEMA_QUERIES[:1])).results
+    if definitions.check().values[0][0] == known.answers[0]:
+        return known
+    return schema_from_results((yield from send(SCHEMA_QUERIES)).results, known)
+
+
+def schema_after(session: Session, items: Sequence[Item], *, has_keys_off: bool) -> Flow[Schema]:
+    """Return the schema as it would be after these statements, by a dry run."""
+    asked = [*items, *SCHEMA_QUERIES]
+    results = (yield from dry_run(session, asked, has_keys_off=has_keys_off)).results
+    error = first_error(results[: len(items)])
+    if error is not None:
+        raise error
+    return schema_from_results(results[len(items) :], session.database.schema_cache.schema)
+
+
+def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:
+    """Add the columns of a view or a virtual table to `schema.described`.
+
+    The schema's own queries leave them out, since one broken view would fail them all.
+    """
+    if view in schema.described:
+        return
+    items: list[Item] = [SCHEMA_QUERIES[0], f"SELECT * FROM {quote_name(view.name)} LIMIT 0"]
+    answer = yield from send_query(session, items, "strong")
+    result = answer.results[-1]
+    columns = [
+        Column(name, declared, False, None, 0, 0)
+        for name, declared in zip(result.columns or (), result.types, strict=True)
+    ]
+    # If the view is broken, every statement that uses it fails anyway.
+    schema.described[view] = (
+        Table(view.name, "view", view.sql, False, False, tuple(columns), (), ())
+        if columns
+        else None
+    )

@@ -1,0 +1,536 @@
+"""Send writes, so that each is applied once or not at all.
+
+What the driver repeats, beyond a single request (which `_cluster/send.py` sends to other nodes):
+
+    what happened                  how the driver learns it     what it does                      how often
+    the answer to a write is lost  no answer, bad gateway       with `exactly_once`: sends it     for 10 seconds
+                                                                again with its key
+                                                                else: OutcomeUnknownError         never
+    a driver's table is missing    no such table                creates it, sends again           once
+    a client holds up all writes   the note of the write fails  waits, ends a hold that is old    for `lock_timeout`
+    the schema is newer            NewerError                   loads it, prepares again          49 times
+    a table or column is missing   no such table, column        the same: the schema may be old   once
+    a reserved row key is taken    KeyTakenError                reserves others, prepares again   49 times
+    a commit meets newer data      NewerError                   validates again, commits again    29 times
+
+The rows from "the schema is newer" on are repeated by `write.py`, `transaction/write.py` and `commit.py`.
+
+The request of a write stores its idempotency key in a table of the driver (`idempotency_keys.py`). If it
+arrives twice, the second one fails. A delayed request may even arrive after a retry that failed. So if an answer
+was lost, the driver reports a failure only after it has made the key invalid, by storing it alone.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, TypeVar
+
+from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
+from pyrqlite._database import database_name, tracking, versions
+from pyrqlite._database.attempts import note_commit
+from pyrqlite._database.holds import wait_for_hold
+from pyrqlite._database.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
+from pyrqlite._database.session import (
+    PendingWrite,
+    Session,
+    pending_writes,
+    send_repeatable,
+    send_statements,
+)
+from pyrqlite._plan.counts import set_rowid
+from pyrqlite._plan.definitions import Fingerprint
+from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
+from pyrqlite._plan.regions import SCHEMA, Region
+from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
+from pyrqlite._protocol import without_foreign_keys
+from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error
+from pyrqlite._transport.io import Flow, Interrupted, RequestKind
+from pyrqlite.errors import (
+    Attempt,
+    DatabaseError,
+    Error,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+)
+
+T = TypeVar("T")
+
+# To prepare a write again. SQLite does that as often if the schema keeps changing.
+MOST_PREPARATIONS = 50
+# It takes so long to notice a frozen node. If an attempt has waited longer, it was slow before the fault.
+_NOTICE_SECONDS = 5.0
+# An attempt gets so long even if the time is over: a cluster that has just answered can tell the outcome.
+_LAST_ATTEMPT_SECONDS = 1.0
+
+
+def send_write(
+    session: Session,
+    items: Sequence[Item],
+    endpoint: Endpoint,
+    timeout: float | None,
+    notes: Sequence[Item],
+    *,
+    begins_with_write: bool = False,
+    makes_rowid: bool = False,
+    resets_rowid: bool = False,
+    expected: Fingerprint | None = None,
+    after_wait: Callable[[], Flow[None]] | None = None,
+) -> Flow[Answer]:
+    """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
+
+    `begins_with_write` says that the first statement is an INSERT, UPDATE or DELETE, which takes SQLite's write
+    lock. If not, a statement of the driver takes it first.
+
+    `makes_rowid` says that a single statement makes a rowid. If the answer was lost and the write was applied, the
+    results have no rows: only the counts of a single statement (the rowid only if it made one row), and -1 for
+    several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
+
+    `after_wait` runs between a wait for a hold and the next attempt.
+
+    Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
+    Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
+    the `expected` ones.
+    """
+    is_idempotent = session.options.exactly_once and not endpoint.is_queued
+    if not endpoint.is_queued:
+        endpoint = as_transaction(endpoint)
+    reset = set_rowid() if resets_rowid else []
+    lead = _first_statements(expected, begins_with_write)
+    schema = session.database.schema_cache.schema
+    if schema is not None and schema.tracked:
+        lead, notes = [*lead, tracking.BEGIN], [tracking.END, *notes]
+    request = _WriteRequest(endpoint, [*lead, *reset], items, notes, timeout, makes_rowid)
+    began = time.monotonic()
+    # Nobody sees an error of a queued write.
+    lacks_table = endpoint.is_queued and schema is not None and VERSIONS not in schema.tables
+    keys = session.database.idempotency_keys
+    has_created = lacks_table or (is_idempotent and keys.needs_renewal())
+    if has_created:
+        is_renewal = is_idempotent and keys.generation > 0
+        yield from _create_write_tables(session, changes_schema=not is_renewal)
+    while True:
+        try:
+            answer = yield from _send_once(session, request, is_idempotent)
+        except _MissingTableError as missing:
+            if has_created:
+                raise missing.error from None
+            yield from _create_write_tables(session)
+            has_created = True
+        except _HeldError:
+            yield from wait_for_hold(session, lambda: time.monotonic() - began)
+            if after_wait is not None:
+                yield from after_wait()
+        except _NodeFailedError as failed:
+            yield from _move_clock(session)
+            raise failed.error from None
+        else:
+            error = first_error(answer.results)
+            if error is not None and _may_be_applied_elsewhere(error):
+                yield from _move_clock(session)
+            return answer
+
+
+def _record_name(session: Session) -> Flow[None]:
+    """Record the name of the database before a queued write, which would be applied even if that failed."""
+    name, recorded = session.options.name, session.database.recorded_names
+    if name is not None and recorded.get(name, 0.0) <= time.monotonic():
+        items = [create(VERSIONS), *database_name.record(session)]
+        answer = yield from send_repeatable(session, items)
+        database_name.raise_other_name(session, answer.results)
+        answer.results[-1].check()
+        recorded[name] = time.monotonic() + database_name.TRUSTED_SECONDS
+
+
+def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:
+    lock: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
+    return lock if expected is None else [*lock, versions.assert_schema(expected)]
+
+
+class _WriteRequest(NamedTuple):
+    """The statements of a write, between those of the driver, and how to send them."""
+
+    endpoint: Endpoint
+    lead: Sequence[Item]
+    items: Sequence[Item]
+    notes: Sequence[Item]
+    timeout: float | None
+    makes_rowid: bool
+
+
+def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) -> Flow[Answer]:
+    """Send a write, with an idempotency key if it `is_idempotent`, and note that its outcome is not known yet."""
+    endpoint, lead, items, notes, timeout, _ = request
+    if endpoint.is_queued:
+        yield from _record_name(session)
+    write = IdempotentWrite(session, timeout)
+    key = session.database.idempotency_keys.take() if is_idempotent else None
+    pending_writes.set((PendingWrite(key, timeout),))
+    try:
+        if key is not None:
+            answer = yield from write.send(request, key)
+            if write.is_lost:
+                session.database.note_write(None)
+            return _noting_commit(answer)
+        sent = [*lead, *items, *notes]
+        answer = yield from _send_after_watermark(session, endpoint, sent, timeout)
+        if endpoint.waits:
+            session.database.note_write(None)
+        if not endpoint.is_queued:
+            answer = _own_results(session, request, answer, len(lead))
+        return _noting_commit(answer)
+    except OutcomeUnknownError:
+        note_commit()
+        session.database.note_write(None)  # the application will look whether it was applied
+        raise
+    except Interrupted as interrupted:
+        if not (interrupted.sent or write.is_lost):
+            pending_writes.set(())
+        else:
+            note_commit()
+        raise
+    except (UnicodeEncodeError, NewerError, _HeldError, _MissingTableError):
+        pending_writes.set(())  # nothing was sent, or applied
+        raise
+
+
+def _noting_commit(answer: Answer) -> Answer:
+    """Return the answer to a write. If that was applied, no retry helper may repeat it."""
+    if first_error(answer.results) is None:
+        note_commit()
+    return answer
+
+
+def _send_after_watermark(
+    session: Session, endpoint: Endpoint, items: Sequence[Item], timeout: float | None
+) -> Flow[Answer]:
+    """Send a write after a look for a restore. If that fails, the first item has the error."""
+    lead = [versions.raise_watermark(session.database.clock)]
+    if not endpoint.is_queued:
+        # The name stays even if the write fails, which it may do on some nodes only.
+        lead += [*database_name.record(session), *versions.KEEP_SO_FAR]
+    sent = [*lead, *items]
+    if endpoint.has_keys_off:
+        sent = without_foreign_keys.write_request(sent)
+        answer = yield from send_statements(session, EXECUTE, sent, timeout, RequestKind.WRITE)
+        answer = without_foreign_keys.write_answer(answer)
+    else:
+        answer = yield from send_statements(session, endpoint, sent, timeout, RequestKind.WRITE)
+    if session.options.name is not None:
+        database_name.raise_other_name(session, answer.results[: len(lead)])
+    if len(answer.results) > len(lead):
+        session.database.clock.watermark = int(lead[0][1])
+    return Answer(answer.results[len(lead) :] or answer.results[-1:])
+
+
+def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
+    """Return whether another node may apply what the leader has refused: a trigger or CHECK may read a clock."""
+    if isinstance(error, ProgrammingError):
+        return False
+    return (
+        isinstance(error, OperationalError) or error.sqlite_errorname == "SQLITE_CONSTRAINT_CHECK"
+    )
+
+
+def _move_clock(session: Session) -> Flow[None]:
+    """Note the time, so that later reads are newer than a refused write is on a node that has applied it."""
+    pending_writes.set(())
+    with suppress(OperationalError):  # the error of the write matters more
+        yield from send_repeatable(session, versions.watermark_and_note(session.database.clock, ()))
+
+
+class NewerError(Exception):
+    """Something is newer than the note of a write says: nothing was applied."""
+
+
+class OldSchemaError(NewerError):
+    """A definition is not the one that a write was planned with: nothing was applied."""
+
+
+def schema_keeps_changing() -> DatabaseError:
+    """Return the error for a write whose schema was old at each attempt."""
+    error = statement_error("database schema has changed")  # programs compare the complete text
+    error.add_note("Other clients change it all the time. Nothing was written: write again.")
+    return error
+
+
+class _HeldError(Exception):
+    """Another client holds up all writes: nothing was applied."""
+
+
+class _MissingTableError(Exception):
+    """A table of the driver is missing, has other columns, or was made anew: nothing was applied."""
+
+    def __init__(self, error: Error) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
+class _NodeFailedError(Exception):
+    """The leader could not run a statement of the driver, since its disk is full or the like; other nodes may."""
+
+    def __init__(self, error: Error) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
+def _own_results(session: Session, request: _WriteRequest, answer: Answer, before: int) -> Answer:
+    """Return the answer to the statements of the caller, which follow `before` ones of the driver.
+
+    Raises an error if a statement of the driver has failed, and with it the whole write.
+    """
+    results, end = answer.results, before + len(request.items)
+    if first_error(results) is not None:
+        others = [*results[:before], *results[end:]]
+        if any(versions.is_old_schema(result.error) for result in others):
+            raise OldSchemaError
+        if any(versions.is_conflict(result.error) for result in others):
+            raise NewerError
+        if any(versions.is_held(result.error) for result in others):
+            raise _HeldError
+        # A write with RETURNING names the version table too, and an INSERT that of the keys.
+        lacking = [each for each in results if lacks_version_table(each) or _lacks_key_table(each)]
+        error = first_error([*others, *lacking])
+        if isinstance(error, ProgrammingError):
+            raise _MissingTableError(error)
+        if error is not None:
+            raise _NodeFailedError(error)
+    if session.database.local is not None:  # then the last statement is versions.is_latest
+        time = int(request.notes[-1][1])
+        session.database.note_write(time if results[-1].rows_affected else None)
+    return Answer(results[before:end])
+
+
+def checked_notes(
+    session: Session,
+    writes: frozenset[Region],
+    observed: Mapping[Region, int],
+    inserted: str | None = None,
+    *,
+    waits: bool = True,
+) -> list[Item]:
+    """Return the statements that note a write. They fail if a name in `observed` has a newer time.
+
+    If the write `waits`, they also fail during a hold.
+    """
+    if Region.whole_table("sqlite_sequence") in writes:
+        session.database.row_keys.clear()  # keys may begin anew
+    now = session.database.clock.last_sent = session.database.clock.next()
+    notes = [versions.check_and_note(writes, observed, now, inserted, waits=waits)]
+    if SCHEMA in writes and session.database.has_table(ROW_KEYS):
+        notes.append(FORGET_ROW_KEYS)
+    if session.database.local is not None:
+        notes.append(versions.is_latest(now))
+    return notes
+
+
+# Tables of the driver
+
+
+def _create_tables(
+    session: Session, tables: Iterable[str], then: Sequence[Item] = ()
+) -> Flow[Answer]:
+    """Create the version table and these tables of the driver, and run `then`; again if an answer is lost."""
+    items: list[Item] = [create(VERSIONS)]
+    clock = session.database.clock
+    if clock.latest:  # there was a version table: perhaps another program has replaced the database
+        items += [versions.begin(clock.next()), versions.raise_watermark(clock)]
+    items += [*map(create, tables), *then]
+    try:
+        answer = yield from IdempotentWrite(session, session.options.timeout).send_until_answered(
+            EXECUTE, items
+        )
+    except OutcomeUnknownError as error:
+        raise OperationalError(
+            f"the driver could not create its tables, and the write was not sent: {error}"
+        ) from error
+    for result in answer.results:
+        result.check()
+    return answer
+
+
+def _create_write_tables(session: Session, *, changes_schema: bool = True) -> Flow[None]:
+    """Create the tables that every write notes something in, and learn the generation of idempotency keys."""
+    database = session.database
+    tables = [ROW_KEYS] if database.has_table(ROW_KEYS) else []
+    if session.options.exactly_once:
+        answer = yield from _create_tables(
+            session, [*tables, IDEMPOTENCY_KEYS, GENERATION], renewal()
+        )
+        database.idempotency_keys.note_generation(answer.results[-1].last_insert_id or 0)
+    else:
+        yield from _create_tables(session, tables)
+    if changes_schema:
+        database.expire_schema()
+
+
+def _lacks_key_table(result: Result) -> bool:
+    return result.error == f"no such table: {ROW_KEYS}"
+
+
+def lacks_version_table(result: Result) -> bool:
+    """Return whether a statement has failed because the version table is missing."""
+    return result.error == f"no such table: {VERSIONS}"
+
+
+def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow[T]]) -> Flow[T]:
+    """Run `attempt`; if it fails because this table of the driver is missing, create it and run it again."""
+    try:
+        return (yield from attempt())
+    except ProgrammingError as error:
+        if f"no such table: {table}" not in str(error):
+            raise
+    yield from _create_tables(session, [table])
+    session.database.expire_schema()
+    session.database.created_tables.add(table)
+    return (yield from attempt())
+
+
+# Idempotency keys
+
+
+class _Counts(NamedTuple):
+    """How many rows an applied write has changed, and the rowid that it made."""
+
+    changes: int
+    rowid: int | None
+
+    @classmethod
+    def read(cls, text: Any) -> _Counts:
+        """Return the counts that were stored with a key; -1 if the driver has not written them."""
+        with suppress(ValueError, TypeError):
+            changes, rowid = json.loads(text)
+            if isinstance(changes, int) and isinstance(rowid, (int, type(None))):
+                return cls(changes, rowid)
+        return cls(-1, None)
+
+    def answer(self, count: int) -> Answer:
+        """Return the answer to a write of so many statements."""
+        first = Result(None, [], [], self.rowid, self.changes, None)
+        rest = [Result(None, [], [], None, 0, None)] * (count - 1)
+        return Answer([first, *rest])
+
+
+class IdempotentWrite:
+    """A write with an idempotency key, so that it can be sent again; `is_lost` if any answer to it was lost."""
+
+    def __init__(self, session: Session, timeout: float | None, *, is_lost: bool = False) -> None:
+        self._session = session
+        self._timeout = timeout
+        self._keys = session.database.idempotency_keys
+        self.is_lost = is_lost
+        # The retries of the write and those of its invalidation both count from here.
+        self._fault_began = time.monotonic() if is_lost else None
+        self._attempts: list[Attempt] = []
+
+    def send(self, request: _WriteRequest, key: IdempotencyKey) -> Flow[Answer]:
+        """Send a write with the key, and return the answer to its statements, from any attempt."""
+        items, notes = request.items, request.notes
+        lead = [key.use(), *request.lead]
+        if len(items) == 1:
+            notes = [key.store_counts(request.makes_rowid), *notes]
+        try:
+            answer = yield from self.send_until_answered(
+                request.endpoint, [*lead, *items, *notes], moves_clock=True
+            )
+        except OutcomeUnknownError:
+            raise
+        except Error:
+            counts = (yield from self.invalidate(key)) if self.is_lost else None
+            self._keys.release(key, is_applied=counts is not None)
+            if counts is None:
+                raise
+            return counts.answer(len(items))
+        error = first_error(answer.results)
+        is_refused = error is not None and REFUSED in (answer.results[0].error or "")
+        if error is not None and (is_refused or self.is_lost):
+            self.is_lost = True
+            counts = yield from self.invalidate(key)
+            if counts is not None:
+                self._keys.release(key, is_applied=True)
+                return counts.answer(len(items))
+            if is_refused:
+                raise self._unknown(OperationalError("the database was replaced meanwhile"))
+        self._keys.release(key, is_applied=error is None)
+        if error is not None and OTHER_EPOCH in (answer.results[0].error or ""):
+            raise _MissingTableError(OperationalError("the database was replaced: write again"))
+        try:
+            return _own_results(self._session, request, answer, len(lead))
+        except _MissingTableError as missing:
+            if not self.is_lost:
+                raise
+            # The keys are gone, and so is the only sign that the first attempt was applied.
+            raise self._unknown(missing.error) from None
+
+    def send_until_answered(
+        self, endpoint: Endpoint, items: Sequence[Item], *, moves_clock: bool = False
+    ) -> Flow[Answer]:
+        """Send a request that may be repeated without harm, until it is answered.
+
+        Once an answer was lost, every failure to get one leaves the outcome unknown.
+        """
+        session, retries = self._session, None
+        while True:
+            sent_at = time.monotonic()
+            if moves_clock:
+                attempt = _send_after_watermark(session, endpoint, items, self._timeout)
+            else:
+                attempt = send_statements(
+                    session, endpoint, items, self._timeout, RequestKind.WRITE
+                )
+            try:
+                return (yield from self._in_time(attempt))
+            except OperationalError as error:
+                if not self.is_lost and not isinstance(error, OutcomeUnknownError):
+                    raise
+                self.is_lost = True
+                if self._fault_began is None:
+                    self._fault_began = max(sent_at, time.monotonic() - _NOTICE_SECONDS)
+                self._attempts += error.attempts
+                retries = retries or Retries(session.cluster.once, self._fault_began)
+                retries.failed(self._unknown(error))
+            yield from retries.next()
+
+    def _in_time(self, attempt: Flow[Answer]) -> Flow[Answer]:
+        """Return the attempt; after a fault, with the time that the default policy has left.
+
+        A policy is asked only between attempts, and one attempt may wait for a leader or for a frozen node.
+        """
+        if self._fault_began is None or self._session.options.exactly_once_retry is not None:
+            return attempt
+        left = self._fault_began + EXACTLY_ONCE_SECONDS - time.monotonic()
+        return with_deadline(attempt, max(left, _LAST_ATTEMPT_SECONDS), time.monotonic)
+
+    def invalidate(self, key: IdempotencyKey) -> Flow[_Counts | None]:
+        """Make the key invalid, so that no delayed request can apply the write.
+
+        Returns the counts of the write if it was applied before, else None.
+        """
+        try:
+            answer = yield from self.send_until_answered(REQUEST, key.invalidate())
+            for result in answer.results:
+                result.check()
+        except OutcomeUnknownError:
+            raise
+        except Error as error:
+            raise self._unknown(error) from error
+        if not answer.results[-1].values:
+            self._keys.expire()
+            gone = "its idempotency key has expired, or the database was replaced"
+            raise self._unknown(OperationalError(gone))
+        text = answer.results[-1].values[0][0]
+        return None if text is None else _Counts.read(text)
+
+    def _unknown(self, error: Error) -> OutcomeUnknownError:
+        unknown = OutcomeUnknownError(
+            "a write was sent, and whether it was applied, or may still be, cannot be found out. "
+            "Look whether it took effect before you repeat it. The cause: "
+            f"{error.__cause__ or error}"
+        )
+        unknown.node, unknown.attempts = error.node, tuple(self._attempts)
+        return unknown

@@ -1,0 +1,309 @@
+"""The state of a connection, the options of a call, and how statements are sent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from time import perf_counter
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.send import (
+    attempt_at,
+    request_error_at,
+    send_request,
+    unknown_outcome,
+)
+from pyrqlite._database import versions
+from pyrqlite._database.database import Database
+from pyrqlite._database.idempotency_keys import IdempotencyKey
+from pyrqlite._database.mode import Mode
+from pyrqlite._database.outcome import ConnectionState as ConnectionState
+from pyrqlite._database.outcome import Outcome as Outcome
+from pyrqlite._database.own_writes import OwnWrites, Server
+from pyrqlite._logs import logger
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
+from pyrqlite._protocol.errors import is_sqlite_error
+from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
+from pyrqlite._protocol.spool import Spool, SpooledItem
+from pyrqlite._transport.io import Flow, Request, RequestKind, Response
+from pyrqlite.errors import InterfaceError, InternalError, OperationalError
+from pyrqlite.options import LEVELS, Options, check_timeout, duration
+
+if TYPE_CHECKING:
+    from weakref import ref
+
+    from pyrqlite._cluster.names import Names
+    from pyrqlite._engine.stream import Batches
+    from pyrqlite._transaction.transaction import Transaction
+
+DEFAULT: Any = object()
+_WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
+_KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
+
+
+@dataclass(frozen=True)
+class CallOptions:
+    """How one statement is sent: the options of the connection, the cursor and the call."""
+
+    level: str | None = None
+    freshness: str | float | None = None
+    freshness_strict: bool = False
+    at_least: int | None = None
+    timeout: float | None = None
+    queue: bool = False
+    wait: bool = False
+    freeze: bool = True
+    # If not 0, the result is a stream, with at most so many rows in a batch.
+    batch_rows: int = 0
+    # The server has to turn foreign keys off for this write.
+    has_keys_off: bool = False
+    read_endpoint: Endpoint = field(default=QUERY, init=False)
+    read_kind: RequestKind = field(default=RequestKind.READ, init=False)
+    # Whether the file of a local node may answer.
+    allows_local: bool = field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        check_timeout("timeout", self.timeout)
+        if not isinstance(self.at_least, (int, type(None))):
+            raise InterfaceError(
+                f"at_least={self.at_least!r} is not a number of last_write(): pass the int that it returned"
+            )
+        kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
+        object.__setattr__(self, "read_kind", kind)
+        object.__setattr__(self, "read_endpoint", self._read_endpoint())
+        allows_local = (self.level or "none").lower() == "none" and self.freshness is None
+        object.__setattr__(self, "allows_local", allows_local and not self.batch_rows)
+
+    def _read_endpoint(self) -> Endpoint:
+        level = None if self.level is None else self.level.lower()
+        if level is not None and level not in LEVELS:
+            raise InterfaceError(f"level {self.level!r} is none of {', '.join(LEVELS)}")
+        freshness = None if self.freshness is None else duration(self.freshness)
+        if self.freshness_strict and freshness is None:
+            raise InterfaceError("freshness_strict needs freshness")
+        return QUERY._replace(
+            level=level, freshness=freshness, is_strict=bool(self.freshness_strict)
+        )
+
+    def replace(self, **changes: Any) -> CallOptions:
+        """Return these options with the changes that are not DEFAULT."""
+        for value in changes.values():
+            if value is not DEFAULT:
+                break
+        else:
+            return self
+        changes = {name: value for name, value in changes.items() if value is not DEFAULT}
+        return replace(self, **changes)
+
+
+_cached_call_options = lru_cache(32, typed=True)(CallOptions)
+
+
+def call_options(options: Options) -> CallOptions:
+    """Return the options of a connection for its calls."""
+    return _cached_call_options(
+        options.level,
+        options.freshness,
+        options.freshness_strict,
+        options.at_least,
+        options.timeout,
+        freeze=options.freeze,
+    )
+
+
+class PendingWrite(NamedTuple):
+    """A write whose answer has not come yet, with its idempotency key if it has one."""
+
+    key: IdempotencyKey | None
+    timeout: float | None
+
+
+# The writes of the running call. A signal may interrupt it at any point until it has returned, so they stay here
+# until the next call of the same thread or task begins.
+pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
+
+
+@dataclass(slots=True)
+class Session:
+    """What a connection works with: the shared database, its options, and its own state."""
+
+    database: Database
+    cluster: Cluster
+    options: Options
+    state: ConnectionState
+    mode: Mode
+    # Whether the connection can still end a transaction. Any thread may call it; it does not keep the connection.
+    is_alive: Callable[[], bool] = lambda: True
+    # Makes sure that the locks of this process are kept between calls: see `_lock_keeper.py`.
+    start_keeper: Callable[[Session], None] = lambda _: None
+    # The connection is one of `pyrqlite.sqlite3` or of `sqlite+rqlite://`, in any mode.
+    has_sqlite3_interface: bool = False
+    # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
+    has_text_factory: bool = False
+    # None between transactions.
+    transaction: Transaction | None = None
+    # How many pipeline blocks are open.
+    pipelines: int = 0
+    # One of them is a `migration` block.
+    is_migrating: bool = False
+    # A transaction that has ended still makes other writers wait.
+    has_abandoned_hold: bool = False
+    # The last transaction had a conflict. The next one reads at the leader.
+    has_conflicted: bool = False
+    # One of its writes failed at the commit. The next one asks the server, so that it gets the real error.
+    has_failed_write: bool = False
+    # What other clients compete for. The next transaction locks it first.
+    contended_names: frozenset[str] = frozenset()
+    # The writes of interrupted calls, whose outcome has not been reported yet.
+    interrupted_writes: list[PendingWrite] = field(default_factory=list)
+    # The addresses of the cluster that the last call has used, if its name is followed.
+    names: Names | None = None
+    # The streams that read in pages.
+    streams: set[ref[Batches]] = field(default_factory=set)
+
+    @property
+    def is_pipelined(self) -> bool:
+        """Whether a pipeline block is open, in which writes have no results."""
+        return self.pipelines > 0
+
+
+def lock_timeout(session: Session) -> float | None:
+    """Return how many seconds the connection waits for a lock."""
+    for seconds in (session.state.lock_timeout, session.options.lock_timeout):
+        if seconds is not None:
+            return seconds
+    return session.options.timeout
+
+
+def send_statements(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
+) -> Flow[Answer]:
+    """Send statements and return the answer. That of the leader has all that this process has written.
+
+    Raises the error of the request as a whole; those of statements are in their results.
+    """
+    own = session.database.own_writes
+    if own and kind is RequestKind.READ and endpoint.level in (None, "weak") and own.has_any:
+        return (yield from _read_own_writes(session, own, endpoint, items, timeout))
+    sent_at = perf_counter()
+    answer, server = yield from _send(session, endpoint, items, timeout, kind)
+    if own and kind in _WRITES and not endpoint.is_queued:
+        own.note_write(server, sent_at, versions.noted_time(items, answer.results))
+    return answer
+
+
+def _read_own_writes(
+    session: Session,
+    own: OwnWrites,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+) -> Flow[Answer]:
+    """Read at the level weak; at a higher one if that may lack a write of this process."""
+    cluster, kind = session.cluster, RequestKind.READ
+    confirmed, sent_at = own.confirmation(), perf_counter()
+    with_time = [versions.TIME, *items]
+    if confirmed is not None and cluster.failed_at < confirmed.at:
+        if confirmed.server is None or own.may_have_restarted():
+            answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+            is_current = own.check(confirmed, sent_at, versions.time_in(answer.results.pop(0)))
+        else:
+            answer, server = yield from _send(session, endpoint, items, timeout, kind)
+            is_current = True
+        if is_current and server == confirmed.server and cluster.failed_at < confirmed.at:
+            return answer
+        sent_at = perf_counter()
+    try:
+        endpoint = endpoint._replace(level="linearizable")
+        answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+    except OperationalError as error:
+        # At that level the leader waits only for a second until it has applied its log.
+        if "timeout waiting for fsm" not in str(error):
+            raise
+        endpoint = endpoint._replace(level="strong")
+        answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+    own.confirm(server, sent_at, versions.time_in(answer.results.pop(0)))
+    return answer
+
+
+def _send(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
+) -> Flow[tuple[Answer, Server]]:
+    """Send statements as they are. Return the answer, and the server that has run them."""
+    capabilities = session.database.capabilities
+    if not capabilities.is_supported:
+        raise capabilities.too_old()
+    if endpoint.level == "linearizable" and not capabilities.has_linearizable_reads:
+        endpoint = endpoint._replace(level="strong")
+    spool = Spool() if SpooledItem in map(type, items) else None
+    request = Request(
+        "POST",
+        endpoint.path,
+        dumps(items),
+        kind,
+        timeout,
+        parameters_of(endpoint),
+        wants_redirect=kind.led,
+        download=spool,
+    )
+    if session.cluster.log_values:
+        logger.debug("%s %s: %s", request.method, request.target, (request.body or b"").decode())
+    answered = yield from send_request(session.cluster, request)
+    version = answered.headers.get("x-rqlite-version", "") or ""
+    if version not in capabilities.headers:
+        capabilities.note_header(version)
+    was_weak = endpoint.level == "linearizable" and not capabilities.has_linearizable_reads
+    if kind.repeatable and (was_weak or not capabilities.is_supported):
+        # Only this answer has shown that the node is old.
+        return (yield from _send(session, endpoint, items, timeout, kind))
+    answer = _parse(answered, kind)
+    results = answer.results
+    if len(results) != len(items) and first_error(results) is None and not endpoint.is_queued:
+        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
+    if spool is not None:
+        spool.restore(items, results)
+    if session.cluster.nodes.proxy is not None:
+        return answer, None
+    return answer, (answered.node, answered.headers.get("x-rqlite-served-by", ""))
+
+
+def _parse(answered: Response, kind: RequestKind) -> Answer:
+    """Return the answer in a response. Raises the error of the request as a whole."""
+    try:
+        answer = parse_answer(answered.body)
+    except InternalError as error:
+        if kind.repeatable:
+            error.node = str(answered.node)
+            error.attempts = (attempt_at(answered.node, str(error)),)
+            raise
+        raise unknown_outcome(answered.node, str(error)) from error
+    if answer.error is not None:
+        if kind.repeatable or is_sqlite_error(answer.error):
+            raise request_error_at(answered.node, answer.error)
+        raise unknown_outcome(answered.node, f"200 {answer.error}")
+    return answer
+
+
+def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
+    """Ask the leader for the rows of these queries, in one snapshot."""
+    endpoint = query_endpoint(level, len(items) > 1)
+    return send_statements(session, endpoint, items, session.options.timeout, RequestKind.READ)
+
+
+def send_repeatable(
+    session: Session, items: Sequence[Item], endpoint: Endpoint = EXECUTE
+) -> Flow[Answer]:
+    """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost."""
+    timeout = session.options.timeout
+    return send_statements(session, endpoint, items, timeout, RequestKind.REPEATABLE_WRITE)

@@ -1,1 +1,0 @@
-"""Serializable transactions: what they observe, their locks, and what their commits validate."""

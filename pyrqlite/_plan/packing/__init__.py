@@ -1,0 +1,1 @@
+"""The forms in which values travel, so that they arrive exactly."""

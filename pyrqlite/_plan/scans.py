@@ -1,0 +1,395 @@
+"""Find the rows that a statement can touch: one scan for each use of a table.
+
+A scan may have too many rows, never too few. The workspace holds only true rows, and SQLite applies the
+statement's own conditions to them. So a condition that is not understood is simply left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pyrqlite._forks import cached_property
+from pyrqlite._plan.alike import check_alike
+from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import ROWID_NAMES, Column, Schema, Table
+from pyrqlite._sql.splice import Edit, splice
+
+_TABLE_FUNCTIONS = ("json_each", "json_tree")
+_UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
+
+_KEY_TYPES = frozenset({int, str, bytes})
+
+
+class Link(NamedTuple):
+    """The values that the rows of an earlier scan have in a column."""
+
+    scan: Scan
+    column: str  # folded
+
+
+@dataclass(eq=False)
+class Scan:
+    """The rows of a table in which each column of `terms` has one of the values of its term."""
+
+    layout: Layout
+    terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
+    condition: str = ""  # as in a `Cover`, if it may select fewer rows than the terms
+    arguments: Sequence[Operand] = ()  # of the condition
+
+    @property
+    def key(self) -> tuple[str, ...] | None:
+        """A unique key among the columns of its terms."""
+        return next((key for key in self.layout.keys if self.terms.keys() >= {*key}), None)
+
+    @property
+    def is_single(self) -> bool:
+        """Whether it has at most one row."""
+        terms = (self.terms[name] for name in self.key or ())
+        return self.key is not None and all(
+            term.scan.is_single if isinstance(term, Link) else len(term) <= 1 for term in terms
+        )
+
+    @cached_property
+    def _key_operands(self) -> tuple[tuple[str, ...], Sequence[Operand]]:
+        """Its key, and the operand of each column; none unless each has one. All terms are known by now."""
+        key = self.key or ()
+        terms = (self.terms[name] for name in key)
+        operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
+        return (key, operands) if len(operands) == len(key) else ((), ())
+
+    @cached_property
+    def is_by_key(self) -> bool:
+        """Whether its terms are one value for each column of a key, and no others."""
+        return 0 < len(self._key_operands[0]) == len(self.terms)
+
+    @property
+    def links(self) -> list[Link]:
+        """Its terms that are links."""
+        return [term for term in self.terms.values() if isinstance(term, Link)]
+
+    def only_cover(self, values: Row) -> Cover | None:
+        """Return its cover if these values of the statement give one key; else None."""
+        key, operands = self._key_operands
+        found = tuple([each.value(values) for each in operands])
+        is_plain = found and _KEY_TYPES.issuperset(map(type, found))
+        return Cover(self.layout.name, key, found) if is_plain else None
+
+
+def compare_alike(table: Table, column: Column, other_table: Table, other: Column) -> bool:
+    """Return whether two columns are equal exactly if one equals the other's value as a parameter."""
+    affinities = {column.affinity, other.affinity}
+    is_unconverted = len(affinities) == 1 or affinities.isdisjoint(("TEXT", "BLOB"))
+    # In a STRICT table, ANY has no affinity in spite of its name.
+    has_any = "any" in (fold(column.declared_type), fold(other.declared_type))
+    return (
+        is_unconverted and not has_any and table.collation(column) == other_table.collation(other)
+    )
+
+
+class ScopeEntry(NamedTuple):
+    """An entry of FROM. With neither `table` nor `constants`, its columns are not known."""
+
+    alias: str
+    table: Table | None = None
+    scan: Scan | None = None  # None for NEW and OLD
+    constants: Mapping[str, Operand] | None = None  # for (SELECT ? AS x)
+
+
+class Scope(NamedTuple):
+    """What the names in one SELECT or write can mean."""
+
+    sources: Sequence[ScopeEntry]
+    outer: Scope | None = None
+    aliases: frozenset[str] = frozenset()  # of result columns
+
+    def resolve(self, expression: tree.Expression) -> tuple[ScopeEntry, Column] | Operand | None:
+        """Return the column or the value that an expression is; None if that is not certain."""
+        reference = tree.unwrap(expression)
+        if not isinstance(reference, tree.Reference):
+            return operand_of(reference)
+        name, owner = reference.name.folded, reference.table
+        if owner is None:
+            sources = [each for each in self.sources if each.scan or not each.table]
+        else:
+            sources = [each for each in self.sources if each.alias == owner.folded]
+        for source in sources:
+            if source.constants and name in source.constants:
+                return source.constants[name]
+            if source.table and (column := source.table.column(name)):
+                return source, column
+        if name in ROWID_NAMES and len(sources) == 1 and (table := sources[0].table):
+            return (sources[0], table.rowid_column) if table.rowid_column else None
+        may_be_here = name in (*self.aliases, *ROWID_NAMES) or any(
+            not each.table for each in sources
+        )
+        return None if self.outer is None or may_be_here else self.outer.resolve(reference)
+
+
+class Scans:
+    """The scans of a statement, or of a part of a trigger. Raises NeedsServer if it cannot run locally.
+
+    `text` is what the spans of `node` refer to. `fired_on` is the table of the trigger.
+    """
+
+    def __init__(
+        self,
+        node: tree.Node,
+        text: str,
+        schema: Schema,
+        layout: Callable[[str], Layout],
+        fired_on: Table | None = None,
+    ) -> None:
+        self._schema, self._layout, self._text = schema, layout, text
+        # Each one comes after those that it has links to.
+        self.all: list[Scan] = []
+        # In a trigger the operands are not parameters, but these columns of NEW and OLD, as SQL.
+        self.arguments: list[str] = []
+        # The scan of the rows that an UPDATE or DELETE changes.
+        self.target: Scan | None = None
+        # A subquery may have another result if the rows are found in another order.
+        self.depends_on_order = False
+        self._root = node
+        self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
+        self._check(node)
+        rows = [ScopeEntry(name, fired_on) for name in ("new", "old")]
+        self._visit(node, Scope(rows) if fired_on else None)
+        self._check_rowids(node, fired_on)
+
+    def _check(self, node: tree.Node) -> None:
+        check_alike(node)
+
+    def _visit(self, root: tree.Node, scope: Scope | None) -> None:
+        """Add the scans of a node and of all inside it."""
+        waiting = [root]
+        while waiting:
+            match node := waiting.pop():
+                case tree.Query():
+                    self._query(node, scope)
+                case tree.Update() | tree.Delete():
+                    self._change(node, scope)
+                case tree.Exists(tree.Subquery(query)):
+                    self._query(query, scope, is_set=True, may_limit=True)
+                case tree.In(operand, _, tree.Subquery(query)):
+                    self._query(query, scope, is_set=True)
+                    waiting.append(operand)
+                case tree.Table():
+                    self._join([self._source(node, None)], [], None)
+                    waiting += node.children()
+                case tree.With() | tree.Upsert() | tree.Returning() if scope is not None:
+                    self._visit(node, None)  # their names do not mean the rows of this scope
+                case _:
+                    waiting += node.children()
+
+    def _query(
+        self,
+        query: tree.Query,
+        scope: Scope | None,
+        *,
+        is_set: bool = False,
+        may_limit: bool = False,
+    ) -> None:
+        """Add a query. If it `is_set`, its user does not see the order of its rows."""
+        for core in query.cores:
+            if isinstance(core, tree.Values):
+                self._visit(core, scope)
+                continue
+            sources = self._select(core, scope)
+            is_single = all(
+                each.constants or (each.scan and each.scan.is_single) for each in sources
+            )
+            is_plain = not core.group and not any(each.has(tree.Call) for each in core.columns)
+            is_whole_set = is_set and is_plain and (may_limit or query.limit is None)
+            self.depends_on_order |= not (is_single or is_whole_set or _is_aggregate(core))
+        for clause in filter(None, (query.with_, *query.order, query.limit)):
+            self._visit(clause, None)
+
+    def _select(self, select: tree.Select, outer: Scope | None) -> list[ScopeEntry]:
+        entries = select.from_.sources if select.from_ else []
+        sources = [self._source(entry.relation, entry.alias) for entry in entries]
+        columns = (each for each in select.columns if isinstance(each, tree.ResultColumn))
+        scope = Scope(
+            sources, outer, frozenset(each.alias.folded for each in columns if each.alias)
+        )
+        conditions = [(select.where, sources)]
+        for entry, source in zip(entries, sources, strict=True):
+            # The ON of a LEFT JOIN removes no rows of the tables before it.
+            conditions.append((entry.on, [source] if "LEFT" in entry.join else sources))
+        if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in entries):
+            conditions, scope = [], Scope([ScopeEntry("")])
+        self._join(sources, conditions, scope)
+        if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
+            self._add_condition(sources[0], select.where, scope)
+        inner: list[tree.Node | None] = [
+            each for each in select.children() if each is not select.from_
+        ]
+        for entry in entries:
+            inner.append(entry.on)
+            if isinstance(entry.relation, tree.Table):
+                inner.append(entry.relation.arguments)
+        for node in filter(None, inner):
+            self._visit(node, scope)
+        return sources
+
+    def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
+        if write.limit or (isinstance(write, tree.Update) and write.from_):
+            raise NeedsServer("its effect may depend on the order of rows")
+        scan = self.target = Scan(self._layout(write.target.name.folded))
+        source = ScopeEntry(
+            (write.target.alias or write.target.name).folded, scan.layout.table, scan
+        )
+        scope = Scope([source], outer)
+        self._join([source], [(write.where, [source])], scope)
+        self._add_condition(source, write.where, scope)
+        for node in write.children():
+            self._visit(node, scope)
+
+    def _source(
+        self, relation: tree.Table | tree.Subquery | tree.From, alias: tree.Name | None
+    ) -> ScopeEntry:
+        if isinstance(relation, tree.From):
+            raise NeedsServer("it has a join in parentheses")
+        if isinstance(relation, tree.Subquery):
+            self._query(relation.query, None, is_set=True)
+            return ScopeEntry(alias.folded if alias else "", constants=_constants(relation.query))
+        name, opaque = relation.name.folded, ScopeEntry((alias or relation.name).folded)
+        if view := self._schema.view(name):
+            inner = type(self)(view.definition, view.sql, self._schema, self._layout)
+            self.all += inner.all
+            self.depends_on_order |= inner.depends_on_order
+            return opaque
+        if name not in self._schema.tables and name in (*self._common, *_TABLE_FUNCTIONS):
+            return opaque
+        scan = Scan(self._layout(name))
+        if name in self._common:  # either may be meant
+            self.all.append(scan)
+            return opaque
+        return ScopeEntry(opaque.alias, scan.layout.table, scan)
+
+    # Terms
+
+    def _join(
+        self,
+        sources: Sequence[ScopeEntry],
+        conditions: Sequence[tuple[tree.Expression | None, Sequence[ScopeEntry]]],
+        scope: Scope | None,
+    ) -> None:
+        """Add the scans of a FROM clause. Each condition comes with the sources whose rows it limits."""
+        equalities = [
+            (limited, subject, values)
+            for condition, limited in conditions
+            for subject, values in _equalities(condition)
+        ]
+        waiting = [source.scan for source in sources if source.scan]
+        while waiting:
+            for limited, subject, values in equalities:
+                assert scope is not None
+                match scope.resolve(subject):
+                    case (ScopeEntry(scan=Scan() as scan) as source, Column() as column):
+                        if scan in waiting and source in limited:
+                            self._add_term(scan, column, [*map(scope.resolve, values)])
+            # The narrowest table leads to the rows of the others.
+            best = max(waiting, key=lambda scan: (scan.key is not None, len(scan.terms)))
+            if (key := best.key) is not None:
+                best.terms = {name: best.terms[name] for name in key}
+            waiting.remove(best)
+            self.all.append(best)
+
+    def _add_term(
+        self,
+        scan: Scan,
+        column: Column,
+        values: Sequence[tuple[ScopeEntry, Column] | Operand | None],
+    ) -> None:
+        name = fold(column.name)
+        if name in scan.terms:
+            return
+        operands = [each for each in values if isinstance(each, Operand)]
+        match values:
+            case _ if len(operands) == len(values):
+                scan.terms[name] = operands
+            case [(ScopeEntry(table=Table() as table) as source, Column() as other)]:
+                if not compare_alike(scan.layout.table, column, table, other):
+                    return
+                if source.scan is None:
+                    self.arguments.append(f"{source.alias}.{quote_name(other.name)}")
+                    scan.terms[name] = [Operand(len(self.arguments))]
+                elif source.scan in self.all:
+                    scan.terms[name] = Link(source.scan, fold(other.name))
+
+    def _add_condition(
+        self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
+    ) -> None:
+        """Let the server apply all of a WHERE clause, if that has more than terms and can stand alone."""
+        scan = source.scan
+        if where is None or scan is None or scan.key or scope.outer or has_subquery(where):
+            return
+        if len([*tree.conjuncts(where)]) == len(scan.terms):
+            return
+        if any(
+            each.name.folded in scope.aliases and scope.resolve(each) is None
+            for each in where.walk(tree.Reference)
+        ):
+            return
+        parameters = [*where.walk(tree.Parameter)]
+        edits = [
+            Edit(each.start - where.start, each.stop - where.start, f"?{number}")
+            for number, each in enumerate(parameters, 1)
+        ]
+        text = splice(self._text[where.start : where.stop], edits)
+        scan.condition = f"AS {quote_name(source.alias)} WHERE {text}"
+        scan.arguments = [Operand(each.number) for each in parameters]
+
+    def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
+        """Refuse a rowid that is not a column: the server gives new rows other ones."""
+        names = {each.folded for each in node.walk(tree.Name)}.intersection(ROWID_NAMES)
+        tables = [fired_on, *(scan.layout.table for scan in self.all)]
+        if isinstance(node, tree.Insert):
+            tables.append(self._schema.table(node.target.name.folded))
+        for table in filter(None, tables):
+            if table.rowid_column is None and any(map(table.is_rowid, names)):
+                raise NeedsServer(f"it uses the rowid of {table.name}, which is not a column")
+
+
+def _equalities(
+    condition: tree.Expression | None,
+) -> Iterator[tuple[tree.Expression, Sequence[tree.Expression]]]:
+    """Yield each expression that has to equal one of some others. None of them holds for NULL."""
+    for part in tree.conjuncts(condition):
+        match part:
+            case tree.Binary(left, "=", right):
+                yield left, [right]
+                yield right, [left]
+            case tree.In(operand, False, tree.Parentheses(items)):
+                yield operand, items
+
+
+def _constants(query: tree.Query) -> dict[str, Operand] | None:
+    match query.select:
+        case tree.Select(columns=[tree.ResultColumn(value, tree.Name(folded=name))], from_=None):
+            operand = operand_of(value)
+            return None if operand is None else {name: operand}
+    return None
+
+
+def _is_aggregate(select: tree.Select) -> bool:
+    """Return whether a SELECT has one value, of all its rows in any order."""
+    match select:
+        case tree.Select(columns=[tree.ResultColumn(value)], group=[], having=None):
+            return _is_of_all_rows(value)
+    return False
+
+
+def _is_of_all_rows(value: tree.Expression) -> bool:
+    match tree.unwrap(value):
+        case tree.Call("coalesce" | "ifnull", arguments=[inner, tree.Literal()]):
+            return _is_of_all_rows(inner)
+        case tree.Binary(inner, _, tree.Literal()):
+            return _is_of_all_rows(inner)
+        case tree.Call(function, arguments=[] | [_], over=None):
+            return function in _UNORDERED_AGGREGATES
+    return False

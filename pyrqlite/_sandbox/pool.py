@@ -1,0 +1,36 @@
+"""Keep sandboxes between transactions: to copy a large schema takes longer than most of them."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from pyrqlite._forks import fork_barrier
+from pyrqlite._sql.schema import Schema
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.sandbox import Sandbox
+
+_MOST_IDLE = 16
+
+
+def _new_pool(encoding: str) -> deque[Sandbox]:
+    return deque(maxlen=_MOST_IDLE)
+
+
+def take_sandbox(schema: Schema, encoding: str) -> Sandbox:
+    """Return a sandbox without rows."""
+    idle: deque[Sandbox] = schema.keep(_new_pool, encoding)
+    try:
+        return idle.pop()
+    except IndexError:
+        from pyrqlite._sandbox.sandbox import Sandbox  # it imports apsw
+
+        return Sandbox(schema, encoding)
+
+
+def give_back(schema: Schema, encoding: str, sandbox: Sandbox) -> None:
+    """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
+    with fork_barrier():  # a rollback is not a flow
+        sandbox.reset()
+    schema.keep(_new_pool, encoding).append(sandbox)

@@ -1,0 +1,210 @@
+"""The covers of a transaction: fetch them, take them from its reads, and renew them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from pyrqlite._database import versions
+from pyrqlite._database.request import SqlRequest
+from pyrqlite._database.session import CallOptions, Session, send_query
+from pyrqlite._plan.access import NO_ACCESS
+from pyrqlite._plan.covers import Cover, Layout, Limits, NeedsServer, Row
+from pyrqlite._plan.families import Family, families_of
+from pyrqlite._plan.sandbox_plan import layouts_of
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transaction.answers import take_probe
+from pyrqlite._transaction.dependencies import Dependencies
+from pyrqlite._transaction.digest import Digest
+from pyrqlite._transaction.fetch import (
+    FOR_VALIDATION,
+    ask_follower,
+    fetch_item,
+    limits_for,
+    send_as_one,
+    unpack_covers,
+)
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.steps import CoverStep
+from pyrqlite._transport.io import Flow, Sleep
+
+# After so many rows or statements, other tasks get their turn.
+WORK_BEFORE_PAUSE = 1000
+_MOST_COVERS = 5000  # in one request
+
+
+class NewRows(NamedTuple):
+    """What a second fetch has found for a cover."""
+
+    rows: Sequence[Row] | str  # or why there are none
+    has_same_keys: bool  # only other values differ
+
+
+class Covers:
+    """The rows that a transaction has of the server, without its own writes."""
+
+    def __init__(
+        self, session: Session, log: Log, schema: Schema, dependencies: Dependencies
+    ) -> None:
+        self._session, self._log, self._dependencies = session, log, dependencies
+        self._schema, self._layouts = schema, layouts_of(schema)
+        self.steps: dict[Cover, CoverStep] = {}
+        self._refused: dict[Cover, str] = {}  # with the reason
+        self.scale = 1  # of the limits for fetches
+        # The options of the running statement, if a follower may answer its fetches.
+        self.read_options: CallOptions | None = None
+        self._avoids_follower = False
+        # A cover is from an earlier read, and nobody has asked since whether it has changed.
+        self.has_old_seed = False
+
+    @property
+    def has_follower_rows(self) -> bool:
+        """Whether a node that may lack a write has given some of them."""
+        return self._log.has_read_follower and not self._avoids_follower
+
+    def leave_follower(self) -> list[CoverStep]:
+        """Ask only the leader from now on. Return all covers, which the caller has to validate."""
+        self._avoids_follower = True
+        return [*self.steps.values()]
+
+    def doubted(self) -> list[CoverStep]:
+        """Return those that others may have changed."""
+        doubted = self._log.read_set.doubted(Reliance.WATCHED)
+        return [step for step in doubted if type(step) is CoverStep]
+
+    def raise_limits(self, scale: int) -> None:
+        """Let later fetches bring more, and try those again that were too large."""
+        self.scale, self._refused = scale, {}
+
+    def widened(self, cover: Cover) -> Cover:
+        """Return what to fetch for a cover. The children of a new parent need one fetch, not one each."""
+        if len(cover.columns) < 2 or cover in self.steps:
+            return cover
+        families: list[Family] = self._schema.keep(
+            families_of, self._layouts[cover.table], self._schema
+        )
+        for family in families:
+            if family.key == cover.columns:
+                parent = self.steps.get(family.parent_of(cover))
+                if (
+                    parent
+                    and not parent.rows
+                    and (wider := family.siblings_of(cover)) not in self._refused
+                ):
+                    return wider
+        return cover
+
+    def is_at_hand(self, cover: Cover) -> bool:
+        """Return whether a cover is among the `steps`, or a read has brought it. Raises NeedsServer."""
+        if cover in self._refused:
+            raise NeedsServer(self._refused[cover])
+        if cover not in self.steps and (seed := self._log.seeds.get(cover)):
+            read_set = self._log.read_set
+            # A read that has run again may show the same, although other columns have changed.
+            read = seed.read
+            if read.time == seed.time and not (read.is_void or read_set.is_doubted(read)):
+                time = max(seed.time, read_set.time or 0)
+                self._add(cover, seed.rows, time)
+                self.has_old_seed |= time < read_set.latest
+        return cover in self.steps
+
+    def _add(self, cover: Cover, rows: Sequence[Row], time: int) -> None:
+        step = CoverStep("", NO_ACCESS, time=time, is_local=True, cover=cover, rows=rows)
+        self._dependencies.watch(self._layouts[cover.table], step)
+        self.steps[cover] = step
+
+    def fetch(self, missing: Sequence[Cover] = ()) -> Flow[None]:
+        """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
+        if len(missing) > _MOST_COVERS:
+            raise NeedsServer("it uses too many rows")
+        session, log = self._session, self._log
+        siblings = (each for cover in missing for each in log.seeds.take_siblings(cover))
+        covers = [each for each in dict.fromkeys([*missing, *siblings]) if each not in self.steps]
+        probe = None if log.read_set.is_empty else log.read_set.probe()
+        request = SqlRequest()
+        clock = request.add(versions.CLOCK)
+        fetched = request.extend(self._items(covers, limits_for(len(covers) or 1, self.scale)))
+        probed = None if probe is None else request.add(probe.item)
+        results, is_of_leader = yield from self._send(request.items, covers)
+        found = yield from unpack_covers(covers, results[fetched])
+        answer = None if probed is None else results[probed]
+        time = take_probe(session, log, results[clock], probe, answer, is_of_leader=is_of_leader)
+        self.has_old_seed = False
+        for cover, rows in found.items():
+            if isinstance(rows, str):
+                self._refused[cover] = rows
+            elif cover not in self.steps:  # another task may have been faster
+                self._add(cover, rows, time)
+
+    def _send(
+        self, items: Sequence[Item], covers: Sequence[Cover]
+    ) -> Flow[tuple[Sequence[Result], bool]]:
+        """Return the results of a fetch, and whether the leader has given them."""
+        session = self._session
+        if self.read_options is not None and covers and not self._avoids_follower:
+            results = yield from ask_follower(session, items, self.read_options)
+            if results is not None:
+                self._log.note_follower_read()
+                return results, False
+        send = partial(send_query, session)
+        # Without a version table, the clock would fail the fetch too.
+        is_small = len(covers) == 1 and covers[0].columns and session.database.clock.latest
+        return (yield from send_as_one(send, items) if is_small else send(items)).results, True
+
+    def _items(self, covers: Iterable[Cover], limits: Limits) -> list[Item]:
+        capabilities = self._session.database.capabilities
+        return [
+            fetch_item(self._layouts[each.table], each, limits, capabilities) for each in covers
+        ]
+
+    # Validation
+
+    def refetch(self, steps: Sequence[CoverStep]) -> list[Item]:
+        """Return the statements whose results `find_changes` takes."""
+        return self._items((step.cover for step in steps), FOR_VALIDATION)
+
+    def find_changes(
+        self, steps: Sequence[CoverStep], results: Sequence[Result]
+    ) -> Flow[dict[CoverStep, NewRows]]:
+        """Return the covers that have other rows now. Other tasks get their turns meanwhile."""
+        found = yield from unpack_covers([step.cover for step in steps], results)
+        changes, work = dict[CoverStep, NewRows](), 0
+        for step in steps:
+            rows, layout = found[step.cover], self._layouts[step.cover.table]
+            if isinstance(rows, str) or len(rows) != len(step.rows):
+                changes[step] = NewRows(rows, has_same_keys=False)
+                continue
+            for start in range(0, len(rows), WORK_BEFORE_PAUSE):
+                part = slice(start, start + WORK_BEFORE_PAUSE)
+                if not _are_same(step.rows[part], rows[part]):
+                    changes[step] = NewRows(
+                        rows, _have_same_keys(layout, step.rows[part], rows[part])
+                    )
+                    if not changes[step].has_same_keys:
+                        break
+                if (work := work + len(rows[part])) >= WORK_BEFORE_PAUSE:
+                    work = 0
+                    yield Sleep(0)
+        return changes
+
+    def replace(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+        """Take the rows that covers have at this time."""
+        for step, (rows, _) in changes.items():
+            if isinstance(rows, str):
+                self._refused[step.cover], step.is_void = rows, True
+                self.steps.pop(step.cover, None)
+            else:
+                step.rows, step.time = rows, time
+                self._dependencies.watch(self._layouts[step.cover.table], step)
+
+
+def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:
+    """Unlike `==`, this tells 1 from 1.0."""
+    return Digest.of([tuple(before)]).matches([tuple(after)])
+
+
+def _have_same_keys(layout: Layout, before: Sequence[Row], after: Sequence[Row]) -> bool:
+    return _are_same([*map(layout.key_values, before)], [*map(layout.key_values, after)])

@@ -1,0 +1,143 @@
+"""What the results of a workspace rest on. A cover is validated only once something of it was shown."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from pyrqlite._plan.cover_regions import existence_of, regions_of
+from pyrqlite._plan.covers import Cover, Layout
+from pyrqlite._plan.regions import Region
+from pyrqlite._plan.sandbox_plan import Shows
+from pyrqlite._sql.schema import reachable
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.steps import CoverStep, Step
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.sandbox import Attempt
+
+
+class Dependencies:
+    """Tells the read set which regions each result of the sandbox depends on. It sends nothing."""
+
+    def __init__(self, log: Log) -> None:
+        self._log, self._read_set = log, log.read_set
+        # By table: the loaded covers that no result rests on yet, and the tables whose rows may have gone into it.
+        self._unshown: defaultdict[str, dict[CoverStep, None]] = defaultdict(dict)
+        self._sources: defaultdict[str, set[str]] = defaultdict(set)
+        self._fetched: set[str] = set()  # the tables that have a cover
+        self._shown: set[str] = set()  # the tables on whose values a result has ever rested
+        # The tables in which a trigger, a cascade or REPLACE has kept or made rows because of what it has read.
+        self._with_uncertain_keys: set[str] = set()
+
+    # Covers
+
+    def watch(self, layout: Layout, step: CoverStep) -> None:
+        """Have later requests ask whether the rows of a cover have changed."""
+        read_set, cover, schema = self._read_set, step.cover, self._log.schema.base
+        step.regions = regions_of(layout, cover, step.rows)
+        read_set.add(step, step.regions, Reliance.SHOWN if step.is_shown else Reliance.WATCHED)
+        self._fetched.add(cover.table)
+        if not step.rows:  # a key is free
+            read_set.rely_on(step, step.regions, Reliance.ASSUMED)
+        elif schema and schema.enforces_foreign_keys and cover.columns in layout.keys:
+            read_set.rely_on(step, existence_of(layout, cover), Reliance.ASSUMED)  # of a parent
+
+    def note_loaded(self, step: CoverStep) -> None:
+        """Note that the next result from its table may show this cover."""
+        if not step.is_shown:
+            self._unshown[step.cover.table][step] = None
+
+    def forget_loaded(self) -> None:
+        """Note that the sandbox will be filled anew."""
+        self._unshown.clear()
+
+    # Results
+
+    def note_sources(self, table: str, sources: Iterable[str]) -> None:
+        """Note that rows of other tables may have gone into a table."""
+        self._sources[table].update(sources)
+
+    def note_result(self, step: Step, attempt: Attempt) -> None:
+        """Have the commit validate what a result rests on."""
+        assert step.binding is not None
+        step.binding.tables = frozenset(attempt.read | attempt.checked)
+        if existence := self._existence(step, attempt):
+            self._rely_on(step, existence)
+        elif tables := self._shown_tables(step, attempt):
+            self._show(step, tables)
+        self.note_effect(attempt)
+
+    def note_effect(self, attempt: Attempt) -> None:
+        """Note where a write may have put what it has read."""
+        plan = attempt.plan
+        if not plan.is_direct or plan.may_replace or len(attempt.read) > 1:
+            for layout in plan.written:
+                self.note_sources(layout.name, attempt.read)
+                if layout is not plan.target or plan.shows is not Shows.EXISTENCE:
+                    self._with_uncertain_keys.add(layout.name)
+
+    def note_undone(self, step: Step) -> None:
+        """Validate all that could make an undone write fail: the commit does not run it."""
+        if step.is_local and step.binding is not None and step.binding.plan.target:
+            self._show(step, self._with_sources(step.binding.tables))
+
+    def has_shown(self, table: str) -> bool:
+        """Return whether a result has ever rested on the values of a table."""
+        return table in self._shown
+
+    def _shown_tables(self, step: Step, attempt: Attempt) -> list[str]:
+        if attempt.error is not None or (step.is_undone and attempt.plan.target):
+            return self._with_sources(attempt.read | attempt.checked)
+        is_blind = attempt.plan.shows is Shows.NOTHING and not attempt.shows_next_key
+        return [] if is_blind else self._with_sources(attempt.read)
+
+    def _with_sources(self, tables: Iterable[str]) -> list[str]:
+        return reachable(tables, lambda table: self._sources.get(table, ()))
+
+    def _existence(self, step: Step, attempt: Attempt) -> set[Region] | None:
+        """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
+        if attempt.plan.shows is not Shows.EXISTENCE or attempt.error or step.is_undone:
+            return None
+        if self._log.changes_schema:  # others do not note the values of a new unique index
+            return None
+        layout, scan, binding = attempt.plan.target, attempt.plan.changed, step.binding
+        assert layout is not None
+        assert binding is not None
+        name, has_inserted = layout.name, attempt.rowid is not None or attempt.has_implicit_rowid
+        if has_inserted or attempt.count != len(binding.rows):
+            return None
+        if name in self._with_uncertain_keys or name not in self._fetched:
+            return None
+        regions = set[Region]()
+        for values in binding.rows:
+            regions |= existence_of(layout, scan.only_cover(values) if scan else None)
+        return regions
+
+    def _show(self, step: Step, tables: Iterable[str]) -> None:
+        for table in tables:
+            self._shown.add(table)
+            for cover in self._unshown.pop(table, ()):
+                cover.is_shown = True
+                self._read_set.rely_on(cover, cover.regions, Reliance.SHOWN)
+                self._rely_on(step, ())
+
+    def _rely_on(self, step: Step, regions: Iterable[Region]) -> None:
+        step.time = self._read_set.time or 0
+        self._read_set.rely_on(step, regions, Reliance.SHOWN)
+
+    def shows_doubted(
+        self, step: Step, attempt: Attempt, covers: Mapping[Cover, CoverStep]
+    ) -> bool:
+        """Return whether others are known to have changed rows that a result may show."""
+        if not (doubted := self._read_set.doubted(Reliance.WATCHED)):
+            return False
+        scan, rows = attempt.plan.changed, step.binding.rows if step.binding else ()
+        if len(rows) == 1 and scan and self._existence(step, attempt):
+            cover = scan.only_cover(rows[0])
+            if cover is not None and cover in covers and covers[cover].rows:
+                return self._read_set.is_doubted(covers[cover])
+        tables = self._shown_tables(step, attempt)
+        return any(type(each) is CoverStep and each.cover.table in tables for each in doubted)

@@ -1,0 +1,374 @@
+"""Read inside a transaction.
+
+A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
+the workspace, or else in a dry run. The log records each result with the regions that it depends on.
+The commit validates them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+from pyrqlite._database import versions
+from pyrqlite._database.dry_run import DryRun
+from pyrqlite._database.mode import Isolation
+from pyrqlite._database.prepare import Prepared
+from pyrqlite._database.read import Snapshot, decode, read, read_plain, read_rows, send_read
+from pyrqlite._database.request import SqlRequest
+from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, access_of_key_check
+from pyrqlite._plan.covers import Cover, NeedsServer, Row
+from pyrqlite._plan.packing.read import SpooledRows, check_texts, unpack_spooled
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.regions import ANYTHING
+from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import sees_writes, shows_schema
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
+from pyrqlite._sql.statement import Query, Statement
+from pyrqlite._transaction.answers import take_probe
+from pyrqlite._transaction.digest import Told, size_of
+from pyrqlite._transaction.fetch import (
+    IN_PASSING,
+    fetch_item,
+    fetched_rows,
+    send_as_one,
+)
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.sandboxed import read_locally
+from pyrqlite._transaction.steps import Step
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.io import Flow, RequestKind
+from pyrqlite.errors import DatabaseError, OperationalError
+
+
+def read_in(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a query as part of a transaction."""
+    return _Read(session, transaction, prepared).run(options)
+
+
+def validates_own_rows(log: Log) -> bool:
+    """Return whether a read of what the transaction has written is validated even at READ COMMITTED.
+
+    Other databases lock these rows. Without that, two clients run `n = n + 1` and read the same n. Rows that were
+    only inserted depend on nothing that others could change.
+    """
+    return any(write.access.read_set for write in log.writes)
+
+
+def _after_writes(transaction: Transaction, items: Sequence[Item]) -> Flow[DryRun]:
+    """Run a read after the writes. Its clock is the one before them: on a tracked table they move it."""
+    found = yield from transaction.run_after_writes(items)
+    if items[0] == versions.CLOCK:
+        found.results[0].check().values[0][0] = found.time
+    return found
+
+
+class _Read:
+    """One query of a transaction."""
+
+    def __init__(self, session: Session, transaction: Transaction, prepared: Prepared) -> None:
+        self._session, self._transaction, self._prepared = session, transaction, prepared
+        self._log, plan = transaction.log, prepared.completed
+        self._query = Query(prepared.original, prepared.statement, prepared.values)
+        self._access = plan.access_for(prepared.given)
+        self._is_serializable = self._log.isolation is Isolation.SERIALIZABLE
+        # The commit validates it. FOR UPDATE prevents a lost update at READ COMMITTED too.
+        self._is_logged = self._is_serializable or prepared.original.locks
+        # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
+        self._seed = plan.seed if self._is_serializable and isinstance(plan, ReadPlan) else None
+        self._cover: Cover | None = None
+        if self._seed is not None and self._seed.row is None:
+            self._cover = self._seed.scan.only_cover(prepared.given[0])
+        self._fetched: Sequence[Row] = ()
+        # What is read together with the query. After the clock comes the query for the keys of the rows that it
+        # meets, if its condition does not name them.
+        self._lead = SqlRequest()
+        self._lead.add(versions.CLOCK)
+        self._keys = None if self._access.keys is None else self._lead.add(self._access.keys)
+        # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
+        is_count = self._is_logged and isinstance(plan, ReadPlan) and plan.counts_objects
+        self._objects = self._lead.add(SCHEMA_QUERIES[0]) if is_count else None
+        self._row: int | None = None
+
+    def run(self, options: CallOptions) -> Flow[Outcome]:
+        """Return its rows, and add them or its error to the log."""
+        transaction, prepared = self._transaction, self._prepared
+        # During a hold, the lock may belong to a writer that waits for this transaction.
+        if prepared.original.locks and not transaction.lock.has_hold:
+            # All readers of a table share these regions. Those of other rows need not wait.
+            shared = {each for each in self._access.read_set if each.is_unspecified_rows}
+            yield from transaction.lock.acquire(self._access.read_set - shared)
+        if not self._log.has_changed(self._access.read_set):
+            outcome = yield from self._ask_server(options)
+            if outcome is not None:
+                return outcome
+        self._is_logged |= validates_own_rows(self._log) or prepared.completed.shows_implicit_rowid
+        try:
+            return (yield from self._in_sandbox(options))
+        except NeedsServer as reason:
+            transaction.dry_runs.note_cause(prepared.original.text, reason, self._access)
+        return (yield from self._in_dry_run(options))
+
+    def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
+        """Return the rows of a plain read; None if that could miss a write of the transaction."""
+        log, access, snapshot = self._log, self._access, self._new_snapshot()
+        try:
+            outcome = yield from _read_stored(
+                self._session, self._transaction, self._read, self._query, options, snapshot
+            )
+        except DatabaseError as error:
+            # The transaction may have replaced the value that the query fails for.
+            if snapshot.answered and log.has_changed(access.wide):
+                return None
+            self._add_error(error, snapshot, follows_writes=False)
+            raise
+        if self._keys is not None and log.writes:
+            met = access.with_keys(snapshot.results[self._keys].check().values)
+            if log.has_changed(met):
+                return None
+        if self._is_logged:
+            step = self._add_step(outcome, snapshot, options, follows_writes=False)
+            self._sow(outcome, snapshot, step)
+        return outcome
+
+    def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
+        prepared = self._prepared
+        if self._keys is not None and prepared.original.locks and not self._is_serializable:
+            raise NeedsServer("it locks rows that it does not find by their keys")
+        outcome = yield from read_locally(self._transaction, prepared, self._access, options)
+        if self._is_logged and not self._is_serializable:
+            self._add_step(outcome, Snapshot(), options, follows_writes=True)
+        return outcome
+
+    def _in_dry_run(self, options: CallOptions) -> Flow[Outcome]:
+        snapshot = Snapshot(self._lead.items[: self._row] if self._is_logged else ())
+        run, spools = partial(_after_writes, self._transaction), options.batch_rows > 0
+        try:
+            outcome = yield from read_rows(self._session, self._query, run, snapshot, spools=spools)
+        except DatabaseError as error:
+            self._add_error(error, snapshot, follows_writes=True)
+            raise
+        if self._is_logged:
+            self._add_step(outcome, snapshot, options, follows_writes=True)
+        return outcome
+
+    def _new_snapshot(self) -> Snapshot:
+        has_written = bool(self._log.writes)
+        if not (self._is_logged or (self._keys is not None and has_written)):
+            return Snapshot()
+        allows_local = (
+            self._is_serializable
+            and not has_written
+            and self._transaction.lock.holder is None  # else it must see the last holder's writes
+            and ANYTHING not in self._access.read_set
+        )
+        fetches = []
+        if self._seed is not None and self._cover is not None:
+            layout, capabilities = self._seed.scan.layout, self._session.database.capabilities
+            fetches.append(fetch_item(layout, self._cover, IN_PASSING, capabilities))
+            self._row = self._lead.add(fetches[0])
+        return Snapshot(self._lead.items, self._access if allows_local else None, fetches)
+
+    def _read(
+        self, session: Session, query: Query, options: CallOptions, snapshot: Snapshot
+    ) -> Flow[Outcome]:
+        """Do the same as `read`. If the snapshot fetches the whole row, the server need not run the query too."""
+        database = session.database
+        is_at_leader = options.read_kind.led and not (database.local or options.at_least)
+        # Only with a version table does the clock tell the version of the schema.
+        if self._cover and is_at_leader and database.clock.latest:
+            width = database.width(hash(query.statement.text))
+            try:
+                if not width.needs_own_query and (
+                    found := (yield from self._from_fetch(options, snapshot))
+                ):
+                    return found
+            except NeedsServer:
+                width.needs_own_query = True
+        return (yield from read(session, query, options, snapshot))
+
+    def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
+        """Return the result as a part of the fetched row; None if it may be more. Raises NeedsServer."""
+        seed, cover, plan, row = self._seed, self._cover, self._prepared.completed, self._row
+        if not (
+            seed and seed.shown and cover and row and isinstance(plan, ReadPlan) and plan.columns
+        ):
+            return None
+        send = partial(send_read, self._session, options)
+        yield from snapshot.send(partial(send_as_one, send) if self._keys is None else send, ())
+        clock = snapshot.results[0]
+        if clock.error is not None or clock.values[0][1] != plan.columns.schema_version:
+            return None
+        self._fetched = fetched_rows(cover, snapshot.results[row])
+        snapshot.answered = [(snapshot.items[row], snapshot.results[row])]
+        rows = [tuple([each[place] for place in seed.shown]) for each in self._fetched]
+        return Outcome(plan.columns.described, rows, len(rows))
+
+    def _sow(self, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
+        """Keep the rows for a later write."""
+        if (seed := self._seed) is None or type(outcome.rows) is SpooledRows:
+            return
+        rows: Sequence[Row] = outcome.rows
+        if self._session.has_text_factory:
+            try:
+                check_texts(rows)
+            except OperationalError:
+                return  # the sandbox cannot hold them
+        size = step.size
+        if self._cover is not None and self._row is not None:
+            with suppress(NeedsServer):
+                rows = self._fetched or fetched_rows(self._cover, snapshot.results[self._row])
+                seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
+                size = size_of(rows)
+        self._log.add_seed(seed, self._prepared.given[0], rows, step, size)
+
+    def _add_step(
+        self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool
+    ) -> Step:
+        """Add the result to the log. Without results in the snapshot, the sandbox has given it."""
+        database, log, prepared = self._session.database, self._log, self._prepared
+        access, completed, results = self._access, prepared.completed, snapshot.results
+        long_reals = not database.capabilities.has_exact_json_reals
+        plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
+        is_volatile = (
+            completed.is_volatile
+            or (not options.freeze and bool(plan.calls.all))
+            or (follows_writes and log.shows_volatile(access))
+        )
+        items = [item(plan.repetition(width, long_reals), prepared.values)]
+        read_again = partial(_repeated_rows, width)
+        if self._objects is not None:
+            objects = _user_objects(results[self._objects])
+            read_again = partial(_repeated_count, objects, outcome.rows, width)
+        step = Step(
+            prepared.original.text,
+            access,
+            [*self._lead.items[1 : self._row], *items],
+            read_again,
+            outcome.rows,
+            database.clock.read(results[0]) if results else log.read_set.latest,
+            follows_writes,
+            is_ordered=plan.is_ordered,
+            size=size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows),
+            is_repeatable=not is_volatile,
+            is_ordinary=completed.is_ordinary,
+        )
+        is_by_key = self._keys is None and access.read_set != access.wide
+        is_whole = prepared.original.locks or is_by_key or completed.shows_implicit_rowid
+        keys = results[self._keys].values if results and self._keys is not None else ()
+        log.add_read(step, keys, is_partial=not (self._is_serializable or is_whole))
+        if snapshot.times is not None:
+            log.read_set.note_file(snapshot.times)
+        return step
+
+    def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
+        if self._is_logged and any(result.error for _, result in snapshot.answered):
+            step = _answer_in(self._session, self._prepared, self._access, snapshot, follows_writes)
+            self._log.add_error(step, error)
+
+
+def _read_stored(
+    session: Session,
+    transaction: Transaction,
+    reader: Callable[[Session, Query, CallOptions, Snapshot], Flow[Outcome]],
+    query: Query,
+    options: CallOptions,
+    snapshot: Snapshot,
+) -> Flow[Outcome]:
+    """Run a query without the writes of the transaction."""
+    log, count = transaction.log, len(snapshot.items)
+    is_local = options.allows_local and session.database.local is not None
+    if session.has_conflicted and (is_local or options.read_kind is not RequestKind.READ):
+        # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
+        level = "weak" if log.has_used_data else "strong"
+        options = options.replace(level=level, freshness=None, freshness_strict=False)
+    probe = transaction.probe() if count else None
+    if probe is not None:
+        snapshot.items = [*snapshot.items, probe.item]
+    try:
+        return (yield from reader(session, query, options, snapshot))
+    finally:
+        if snapshot.answered and not options.read_kind.led:
+            log.note_follower_read()
+        if count and snapshot.results:
+            # A local file answers no probe.
+            probed = snapshot.results[count] if snapshot.answered and probe else None
+            is_of_leader = bool(snapshot.answered) and options.read_kind is RequestKind.READ
+            take_probe(session, log, snapshot.results[0], probe, probed, is_of_leader=is_of_leader)
+
+
+def _repeated_rows(width: int, results: Sequence[Result]) -> Told:
+    return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
+
+
+def _user_objects(result: Result) -> Mapping[str, Sequence[str]]:
+    return Schema(0, False, {}, {}, {}, answers=(result.check().values[0][0],)).user_objects
+
+
+def _repeated_count(
+    objects: Mapping[str, Sequence[str]], told: Told, width: int, results: Sequence[Result]
+) -> Told:
+    """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
+    return told if _user_objects(results[0]) == objects else _repeated_rows(width, results)
+
+
+def read_plain_in(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
+    statement = prepared.statement
+    query = Query(prepared.original, statement, prepared.values)
+    access = _access_of_plain(transaction.log, statement, prepared.schema)
+    snapshot = Snapshot(() if access is None else [versions.CLOCK])
+    is_changed = transaction.log.changes_schema or bool(
+        transaction.log.writes and sees_writes(statement)
+    )
+    if is_changed:
+        transaction.dry_runs.note_cause(
+            statement.text, "only the server can answer it", ONLY_SCHEMA
+        )
+        run = partial(_after_writes, transaction)
+        [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
+        outcome = decode(result)
+    else:
+        outcome = yield from _read_stored(
+            session, transaction, read_plain, query, options, snapshot
+        )
+    if access is not None:
+        transaction.log.add_read(_answer_in(session, prepared, access, snapshot, is_changed))
+    return outcome
+
+
+def _access_of_plain(log: Log, statement: Statement, schema: Schema | None) -> Access | None:
+    """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
+    if log.isolation is not Isolation.SERIALIZABLE:
+        return None
+    if shows_schema(statement):
+        return ONLY_SCHEMA
+    match statement.tree:
+        case tree.Pragma(name) as pragma if name.folded == "foreign_key_check":
+            # The cached schema may lack a table, and has none of the transaction's own DDL.
+            if pragma.argument is None or log.changes_schema:
+                return UNKNOWN
+            return access_of_key_check(pragma.argument, schema)
+    return None
+
+
+def _answer_in(
+    session: Session, prepared: Prepared, access: Access, snapshot: Snapshot, follows_writes: bool
+) -> Step:
+    """Return an error or the rows of a PRAGMA as a step, which the same statements can run again."""
+    items, results = zip(*snapshot.answered, strict=True)
+    time = session.database.clock.read(snapshot.results[0])
+    told = _errors_or_rows(results)
+    return Step(prepared.original.text, access, items, _errors_or_rows, told, time, follows_writes)
+
+
+def _errors_or_rows(results: Sequence[Result]) -> Told:
+    errors = [(result.error,) for result in results if result.error is not None]
+    return errors or [*map(tuple, results[-1].values)]

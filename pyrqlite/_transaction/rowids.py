@@ -1,0 +1,100 @@
+"""The rowids that SQLite makes at the commit: those of upserts, and of tables without an INTEGER PRIMARY KEY.
+
+To tell one earlier takes a dry run, and then any other INSERT into the table is a conflict. So the driver does
+that only if the program asks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+
+from pyrqlite._database.outcome import PendingRowid
+from pyrqlite._database.request import SqlRequest
+from pyrqlite._database.session import Session
+from pyrqlite._plan.counts import NO_ROWID, set_rowid
+from pyrqlite._protocol.messages import Result
+from pyrqlite._transaction.digest import Told
+from pyrqlite._transaction.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
+from pyrqlite._transport.io import Flow
+
+
+def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
+    """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
+    transaction = session.transaction
+    if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
+        return
+    log = transaction.log
+    place = next((n for n, each in enumerate(log.writes) if each.rowid is pending), None)
+    if place is None:
+        return
+    transaction.check_usable()
+    write = log.writes[place]
+    if write.is_deferred:
+        log.deferred.end()
+    request = SqlRequest()
+    request.extend([BEGIN_UNDONE, *set_rowid()])
+    own = request.extend(write.items)
+    request.extend([*END_UNDONE, "SELECT last_insert_rowid()"])
+    found = yield from transaction.run_after_writes(request.items, log.writes[:place])
+    for result in found.results[own]:
+        if result.error is not None:
+            yield from transaction.abort(error := write.failure(result.error))
+            raise error
+    told = _last_row(found.results)
+    step = Step(write.statement, write.access, request.items, _last_row, told, found.time, True)
+    write.rowid_step = step
+    log.add_result(step, is_wide=True)
+    if transaction.shows_one_state():
+        yield from transaction.abort_on_conflict(transaction.check_consistent())
+    [(rowid,)] = told
+    pending.resolve(None if rowid == NO_ROWID else rowid)
+
+
+def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
+    """Resolve the rowid of the last write, which appends `count` rows to a table, from that of the one before.
+
+    The commit validates the first of such a series. So a program that asks after each INSERT needs one dry run.
+    """
+    pending = writes[-1].rowid
+    if pending is None or table is None or count < 1:
+        return
+    pending.appended_table = table
+    for write in islice(reversed(writes), 1, None):
+        if write.changes_schema or not write.has_known_tables or table in write.access.written:
+            earlier = write.rowid
+            if earlier and earlier.appended_table == table and earlier.value is not None:
+                pending.resolve(earlier.value + count)
+            return
+
+
+def _last_row(results: Sequence[Result]) -> Told:
+    return [tuple(results[-1].check().values[0])]
+
+
+def needs_reset(writes: Sequence[Write]) -> bool:
+    """Return whether a commit has to begin with `set_rowid`, for `note_rowids`."""
+    return any(write.rowid is not None and write.rowid.is_ambiguous for write in writes)
+
+
+def note_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
+    """Resolve the rowids that the results of a commit show."""
+    if results[0].rows_affected < 0:
+        return  # the answer was lost
+    before: int | None = NO_ROWID
+    end = 0
+    for write in writes:
+        start, end = end, end + len(write.items)
+        pending, rowid = write.rowid, results[end - 1].last_insert_id
+        if pending is not None and not pending.is_known and rowid is not None:
+            is_counted = any(result.rows_affected for result in results[start:end])
+            if rowid == NO_ROWID:
+                pending.resolve(None)
+            elif not pending.is_ambiguous and (is_counted or write.has_result):
+                pending.resolve(rowid)
+            elif not pending.is_ambiguous:
+                pending.resolve(None)
+            else:
+                pending.is_repeated = before in (None, rowid)
+                pending.resolve(rowid)
+        before = rowid

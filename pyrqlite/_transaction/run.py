@@ -1,0 +1,255 @@
+"""Run a statement inside a transaction: wait for its lock, find its schema, then read or write."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from pyrqlite._database.lock_queue import WHOLE_DATABASE
+from pyrqlite._database.prepare import Prepared, Rows, prepare
+from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._plan.plan import Plan, WritePlan, plan
+from pyrqlite._plan.provisional import check_use
+from pyrqlite._plan.syntax import ignores_schema
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._transaction.answers import ask_version, follow_schema
+from pyrqlite._transaction.foreign_keys import turn_keys_off
+from pyrqlite._transaction.keys import refuse_sequence_read
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.read import read_in, read_plain_in
+from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.reflection import OBJECTS, can_reflect
+from pyrqlite._transaction.rowids import count_up_rowid
+from pyrqlite._transaction.transaction import Status, Transaction
+from pyrqlite._transaction.violations import resolve_violation
+from pyrqlite._transaction.write import is_deferrable, write_in
+from pyrqlite._transport.io import Flow, Interrupted
+from pyrqlite.errors import (
+    DatabaseError,
+    Error,
+    NotSupportedError,
+    OperationalError,
+    SerializationError,
+)
+
+# They come while the driver waits, or before it has changed anything: for a value that it cannot bind, say.
+_HARMLESS = (Error, Warning, Interrupted, GeneratorExit, OverflowError, UnicodeError)
+# How often a statement runs again because an answer shows that its schema is old.
+_MOST_OLD_SCHEMAS = 3
+
+
+def execute_in(
+    session: Session,
+    transaction: Transaction,
+    statement: Statement,
+    rows: Rows,
+    options: CallOptions,
+) -> Flow[Outcome]:
+    """Run one statement as part of a transaction."""
+    transaction.check_usable()
+    earlier_writes = len(transaction.log.writes)
+    try:
+        for _ in range(_MOST_OLD_SCHEMAS):
+            with suppress(_OldSchemaError):
+                return (yield from _run(session, transaction, statement, rows, options, True))
+        return (yield from _run(session, transaction, statement, rows, options, False))
+    except SerializationError as error:
+        yield from transaction.abort(error)
+        raise
+    except _HARMLESS as error:
+        # The write is in the log, but a look after it has failed. The program must not commit what has raised.
+        if len(transaction.log.writes) > earlier_writes and transaction.status is Status.ACTIVE:
+            transaction.fail(OperationalError(f"a write has not ended ({error!r}): roll back"))
+        raise
+    except BaseException:
+        # A signal handler has raised it between two lines of the driver. The log may have a part of a write.
+        if statement.kind is not StatementKind.READ:
+            transaction.fail(OperationalError("a write was interrupted: roll back"))
+        raise
+
+
+class _OldSchemaError(Exception):
+    """A statement was planned with an old schema. It is out of the log, and the program has not been told of it."""
+
+
+def _run(
+    session: Session,
+    transaction: Transaction,
+    statement: Statement,
+    rows: Rows,
+    options: CallOptions,
+    may_repeat: bool,
+) -> Flow[Outcome]:
+    """Run a statement, and make sure that its result or its error fits the schema and the earlier results."""
+    if options.queue:
+        raise NotSupportedError(
+            "a queued write cannot be part of a transaction: use an autocommit connection"
+        )
+    yield from _lock_first(session, transaction, statement)
+    planned = plan(statement, (yield from _schema(session, transaction, statement)))
+    log = transaction.log
+    before = _Before(log.schema.base, len(log.steps), not log.has_used_data, may_repeat)
+    try:
+        outcome = yield from _execute(session, transaction, planned, rows, options)
+    except DatabaseError as error:
+        # An error of SQLite tells something about the data too.
+        if error.sqlite_errorname and transaction.status is Status.ACTIVE:
+            yield from _check_schema(session, transaction, planned, before)
+            if transaction.shows_one_state() and not isinstance(error, SerializationError):
+                yield from transaction.check_consistent(Reliance.ASSUMED)
+        raise
+    yield from _check_schema(session, transaction, planned, before)
+    if transaction.shows_one_state():
+        yield from transaction.check_consistent(Reliance.ASSUMED)
+    return outcome
+
+
+class _Before(NamedTuple):
+    """A transaction before a statement."""
+
+    schema: Schema | None
+    steps: int
+    is_empty: bool
+    may_repeat: bool
+
+
+def _check_schema(
+    session: Session, transaction: Transaction, planned: Plan, before: _Before
+) -> Flow[None]:
+    """Look whether an answer has shown that the statement was planned with an old schema.
+
+    Then the first statement and any query run again. Another write raises SerializationError, if it is concerned.
+    """
+    log, is_query = transaction.log, _is_query(planned.statement)
+    if len(log.steps) == before.steps:
+        return  # nothing rests on it
+    # A write may have needed no request. Then DDL that has ended long ago would fail the commit.
+    if not (log.schema.is_confirmed or is_query or session.is_pipelined):
+        yield from ask_version(session, log)
+    schema = yield from follow_schema(session, log)
+    is_old = before.schema is not None and not before.schema.has_same_objects(schema)
+    if is_old and before.may_repeat and before.is_empty:
+        transaction.begin_again()
+        raise _OldSchemaError
+    if is_old and before.may_repeat and is_query and not log.changes_schema:
+        log.forget_reads(before.steps)
+        raise _OldSchemaError
+    log.schema.use(planned.asserted_names, before.schema)
+    if is_old and not is_query:
+        log.schema.check()
+
+
+def _is_query(statement: Statement) -> bool:
+    kind = statement.kind
+    return kind in (StatementKind.READ, StatementKind.EXPLAIN) or (
+        kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
+    )
+
+
+def _execute(
+    session: Session, transaction: Transaction, planned: Plan, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    statement, schema, kind = planned.statement, planned.schema, planned.statement.kind
+    if kind is StatementKind.EMPTY:
+        return Outcome()
+    if transaction.migration is not None and not is_deferrable(session, planned):
+        transaction.log.deferred.follow(planned)
+        yield from transaction.hold_for(planned)
+    if _is_query(statement):
+        prepared = prepare(session, planned, rows, options, constant=True)
+        refuse_sequence_read(transaction, prepared.completed)
+        check_use(prepared.completed, transaction.log.provisional)
+        if outcome := (yield from _reflect(session, transaction, prepared, options)):
+            return outcome
+        show = read_in if kind is StatementKind.READ else read_plain_in
+        return (yield from show(session, transaction, prepared, options))
+    if statement.verb == "VACUUM":
+        raise OperationalError("cannot VACUUM from within a transaction")
+    yield from turn_keys_off(session, transaction, statement, schema)
+    earlier_writes = len(transaction.log.writes)
+    assert isinstance(planned, WritePlan)
+    refuse_sequence_read(transaction, planned)
+    flow = write_in(session, transaction, planned, rows, options)
+    outcome = yield from resolve_violation(session, transaction, statement, flow)
+    if kind is StatementKind.WRITE and rows:
+        _infer_state(transaction, planned, len(rows), outcome)
+    _note_told(transaction, earlier_writes, outcome)
+    return outcome
+
+
+def _reflect(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome | None]:
+    """Answer a question about the schema from a copy; None if the server has to."""
+    log, capabilities = transaction.log, session.database.capabilities
+    if options.batch_rows or not can_reflect(log, transaction.dry_runs, prepared, capabilities):
+        return None
+    if not transaction.reflection.is_current(log):
+        query = prepare(session, plan(parse(OBJECTS), prepared.schema), [()], options)
+        objects = yield from read_in(session, transaction, query, options)
+        transaction.reflection.load(log, objects.rows, capabilities.encoding)
+    return transaction.reflection.answer(prepared)
+
+
+def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome: Outcome) -> None:
+    """Complete the outcome of the last write, whose rowid can then be found when the program asks."""
+    counts = write.counts
+    if not outcome.is_complete:
+        outcome.infer_changes(counts, runs)
+        outcome.infer_rowid(counts)
+    transaction.log.note_rowid(outcome.pending_rowid)
+    if outcome.pending_rowid is not None:
+        count_up_rowid(transaction.log.writes, write.appended_table, outcome.rowcount)
+
+
+def _note_told(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:
+    """Record the outcome of a write, wherever it came from. `executemany` without rows adds no write."""
+    log = transaction.log
+    if len(log.writes) > earlier_writes and log.writes[-1].has_result:
+        log.note_told(outcome.rowcount)
+
+
+def _lock_first(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:
+    """Wait for other transactions before this statement, if that is better than a conflict with them.
+
+    Writers wait for each other if the connection is like one of `sqlite3`. Others lock what the last transaction
+    had a conflict about, unless the application locks something: a transaction has one lock.
+    """
+    if session.mode.like_sqlite3:
+        writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
+        is_asked_for = writes or statement.locks
+        if is_asked_for or session.has_conflicted:
+            whole = frozenset({WHOLE_DATABASE})
+            yield from transaction.lock.acquire(whole, is_optional=not is_asked_for)
+    elif session.contended_names and not transaction.log.has_used_data:
+        names, session.contended_names = session.contended_names, frozenset()
+        if not statement.locks:
+            yield from transaction.lock.acquire(names, is_optional=True)
+
+
+def _schema(
+    session: Session, transaction: Transaction, statement: Statement
+) -> Flow[Schema | None]:
+    """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
+    log, kind = transaction.log, statement.kind
+    if log.changes_schema and not ignores_schema(statement):
+        schema: Schema | None = yield from transaction.schema_for(statement)
+    else:
+        if kind is StatementKind.DEFINITION and not log.writes:
+            # The commit compares it with what the names meant before, so it must not be an old one.
+            session.database.expire_schema()
+        schema = yield from follow_schema(session, log)
+        if kind is StatementKind.WRITE and schema is not None:
+            schema = yield from _with_new_tables(session, log, WritePlan.of(statement, schema))
+    return schema
+
+
+def _with_new_tables(session: Session, log: Log, write: WritePlan) -> Flow[Schema | None]:
+    """Return a newer schema if another client has made a table of a write. That is worth a read."""
+    schema = write.schema
+    if schema is None or all(map(schema.texts_of, write.used_names)):
+        return schema
+    yield from ask_version(session, log)
+    return (yield from follow_schema(session, log))

@@ -1,0 +1,218 @@
+"""Run a prepared statement in the workspace, and turn its result into an outcome."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from pyrqlite._database.batch import Batch, make_batch
+from pyrqlite._database.mode import Isolation
+from pyrqlite._database.outcome import PendingRowid
+from pyrqlite._database.prepare import Prepared
+from pyrqlite._database.reservations import KeyedRows, check_key_taken
+from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._plan.access import DEFINITION, Access
+from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.old_servers import check_for_old_server
+from pyrqlite._plan.overrides import used_override
+from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
+from pyrqlite._plan.sandbox_plan import Shows, WorkspacePlan, plan_on_new_tables
+from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.messages import Result, item
+from pyrqlite._transaction.steps import Binding, Step, Write
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.workspace import Workspace
+from pyrqlite._transport.io import Flow
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.sandbox import Attempt
+
+# For more rows of `executemany`, one dry run is faster than a look at each.
+_MOST_RUNS = 2000
+
+
+def read_locally(
+    transaction: Transaction, prepared: Prepared, access: Access, options: CallOptions
+) -> Flow[Outcome]:
+    """Return the rows of a query after the transaction's writes. Raises NeedsServer.
+
+    At READ COMMITTED the caller decides what is validated.
+    """
+    workspace, plan = yield from _enter(transaction, prepared)
+    is_serializable = transaction.log.isolation is Isolation.SERIALIZABLE
+    step = _local_step(prepared, access, Binding(plan, prepared.rows))
+    # Who has waited for a lock has to see what its last holder has written.
+    if not is_serializable or (prepared.original.locks and workspace.covers.steps):
+        yield from workspace.covers.fetch()
+    attempt = yield from _run(transaction, workspace, step, options)
+    if is_serializable:
+        transaction.log.add_step(step)
+        workspace.accept(step, attempt)
+    return Outcome(attempt.columns, attempt.rows, len(attempt.rows))
+
+
+def write_locally(
+    session: Session,
+    transaction: Transaction,
+    write: Write,
+    prepared: Prepared,
+    options: CallOptions,
+    keyed: KeyedRows,
+) -> Flow[Outcome]:
+    """Add a write with its result in the sandbox. Raises NeedsServer, and the write's own error."""
+    if prepared.is_single:
+        transaction.dry_runs.add_values(prepared.rows[0])
+    workspace, plan = yield from _enter(transaction, prepared)
+    if not plan.counts_all and _needs_count(session, write, keyed.plan):
+        # The count tells how many rows its triggers have found.
+        plan = replace(plan, shows=Shows.ROWS, counts_all=True)
+    binding = write.binding = Binding(plan, prepared.rows, keyed.keys or range(0))
+    binding.refused_at = workspace.covers.scale  # unless it gets to the end
+    is_certain = bool(keyed.keys) and plan.accepts_all(prepared.rows)
+    if len(prepared.rows) > _MOST_RUNS and not is_certain:
+        raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
+    if prepared.is_single:  # the commit need not return the rows again
+        write.items = [item(prepared.statement.without_returning, prepared.values)]
+    else:
+        write.items = (yield from make_batch(session, prepared, options)).items
+    attempt = None
+    if not is_certain:  # else it runs when a later statement needs the sandbox
+        attempt = yield from _run_write(transaction, workspace, write, options, keyed)
+    binding.refused_at = 0
+    write.is_local = write.is_ordinary = write.follows_writes = True
+    transaction.add(write)
+    if attempt is None:
+        count, changes = len(binding.reserved), len(plan.plain_rows)
+        return Outcome(
+            None, (), count, binding.reserved[-1], None, changes, count, is_complete=True
+        )
+    write.local_key = attempt.rowid if attempt.shows_next_key else None
+    workspace.accept(write, attempt)
+    return _outcome_of_write(attempt)
+
+
+def _run_write(
+    transaction: Transaction,
+    workspace: Workspace,
+    write: Write,
+    options: CallOptions,
+    keyed: KeyedRows,
+) -> Flow[Attempt]:
+    """Return the attempt of a write that succeeds. If it fails, add that as a step, and raise its error."""
+    log, binding, covers = transaction.log, write.binding, workspace.covers
+    assert binding is not None
+    is_serializable = log.isolation is Isolation.SERIALIZABLE
+    if not is_serializable and binding.plan.shows is Shows.ROWS and covers.steps:
+        yield from covers.fetch()  # it sees all that others have committed so far
+    attempt = yield from _run(transaction, workspace, write, options)
+    if covers.has_follower_rows and (attempt.error or attempt.count < len(binding.rows)):
+        # It may have failed only since the follower lags. No commit would find that out.
+        yield from transaction.validate(covers.leave_follower())
+        attempt = yield from _run(transaction, workspace, write, options)
+    if attempt.error is None:
+        return attempt
+    if log.has_pragma:
+        raise NeedsServer("a PRAGMA may have deferred its foreign keys")
+    failed = Step(write.statement, write.access, binding=binding, is_local=True, is_error=True)
+    failed.follows_writes = True
+    log.add_step(failed)
+    workspace.accept(failed, attempt)
+    error = statement_error(str(attempt.error))
+    check_key_taken(keyed, error)
+    raise error
+
+
+def _run(
+    transaction: Transaction, workspace: Workspace, step: Step, options: CallOptions
+) -> Flow[Attempt]:
+    """Run a step in the sandbox, on rows of one moment. Else a sum could have money that was moved in between."""
+    covers = workspace.covers
+    covers.read_options = options if transaction.accepts_follower() else None
+    while True:
+        attempt = yield from workspace.run(step)
+        if covers.has_old_seed and (attempt.plan.shows is Shows.ROWS or attempt.error is not None):
+            yield from covers.fetch()
+        if not workspace.shows_doubted(step, attempt):
+            return attempt
+        yield from transaction.validate(covers.doubted())
+
+
+def define_locally(
+    session: Session, transaction: Transaction, write: Write, prepared: Prepared
+) -> Flow[Outcome]:
+    """Add DDL that uses only tables which the transaction has made. Raises NeedsServer."""
+    if write.definition is None or not prepared.is_single:
+        raise NeedsServer("only the server can run it")
+    if session.has_conflicted:  # perhaps since the server refuses this statement
+        raise NeedsServer("the last transaction has had a conflict")
+    workspace = transaction.workspace_for(prepared.schema)
+    if workspace.overridden:  # it was planned without the transaction's own tables
+        is_later = transaction.log.changes_schema
+        schema = (yield from transaction.own_schema()) if is_later else workspace.schema
+        _check_overrides(workspace, prepared.completed.of(write.definition, schema))
+    yield from workspace.define(write)
+    write.items, write.access = [item(write.definition.text, prepared.values)], DEFINITION
+    write.is_local = write.is_ordinary = True
+    write.is_volatile = False
+    transaction.add(write)
+    workspace.accept(write)
+    return Batch(write.items, counts_rows=False, makes_rowid=False).outcome(
+        [Result(None, [], [], 0, 0, None)]
+    )
+
+
+def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace, WorkspacePlan]]:
+    workspace, log = transaction.workspace_for(prepared.schema), transaction.log
+    schema = (log.changes_schema and prepared.schema) or workspace.schema
+    plan = prepared.completed.of(prepared.frozen, schema)
+    _check_overrides(workspace, plan)
+    if workspace.has_old_server:
+        check_for_old_server(prepared.frozen.tree, schema, plan.used_names, prepared.rows)
+    if not isinstance(plan.workspace, str):
+        return workspace, plan.workspace
+    if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
+        whole = yield from workspace.whole_tables()
+        if plan.access.wide.tables <= whole:
+            return workspace, plan_on_new_tables(prepared.frozen, schema)
+    raise NeedsServer(plan.workspace)
+
+
+def _check_overrides(workspace: Workspace, plan: Plan) -> None:
+    if name := used_override(plan, workspace.overridden):
+        raise NeedsServer(f"an extension of the server has replaced {name}")
+
+
+def _needs_count(session: Session, write: Write, plan: WritePlan) -> bool:
+    """Return whether to count the rows of triggers. Only with the lock of `sqlite3` does that add no conflicts."""
+    if not session.mode.like_sqlite3 or session.state.total_changes is None or plan.schema is None:
+        return False
+    if not (write.has_known_tables and plan.counts.has_side_effects):
+        return False
+    # A virtual table writes some of its rows only at the commit.
+    tables = map(plan.schema.table, write.access.written)
+    return not any(table and table.kind == "virtual" for table in tables)
+
+
+def _local_step(prepared: Prepared, access: Access, binding: Binding) -> Step:
+    plan = prepared.completed
+    return Step(
+        prepared.original.text,
+        access,
+        follows_writes=True,
+        binding=binding,
+        is_local=True,
+        is_ordered=isinstance(plan, ReadPlan) and plan.is_ordered,
+    )
+
+
+def _outcome_of_write(attempt: Attempt) -> Outcome:
+    return Outcome(
+        attempt.columns or None,
+        attempt.rows,
+        attempt.count,
+        lastrowid=attempt.rowid,
+        pending_rowid=PendingRowid() if attempt.has_implicit_rowid else None,
+        changes=attempt.changes,
+        total_changes=attempt.total_changes if attempt.plan.counts_all else None,
+        is_complete=True,
+    )

@@ -1,0 +1,86 @@
+"""Rows that plain reads have brought. With them "get, change, commit" needs no fetch."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._plan.covers import Cover, Row
+from pyrqlite._plan.sandbox_plan import Seed
+from pyrqlite._transaction.steps import Step
+
+# A connection that only reads may never commit.
+_MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
+
+
+class SeedRows(NamedTuple):
+    """The rows of a cover. They hold as long as the read that has brought them holds with its first time."""
+
+    rows: Sequence[Row]
+    read: Step
+    time: int
+
+
+class _Read(NamedTuple):
+    seed: Seed
+    values: Row
+    found: SeedRows
+    size: int
+
+
+class Seeds:
+    """The latest reads of a transaction. They are not looked at before a write misses a cover."""
+
+    def __init__(self) -> None:
+        self._reads: deque[_Read] = deque()
+        self._rows = self._bytes = 0  # of these reads
+        self._known: dict[Cover, SeedRows] = {}
+        self._known_bytes = 0
+        # For the key of a row that was read in part: the keys of all rows of that read.
+        self._siblings: dict[Cover, list[Cover]] = {}
+
+    def add(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
+        """Keep the rows of a query, which have about so many bytes."""
+        if size > _MOST_BYTES:
+            return
+        found = SeedRows(rows[:_MOST_ROWS], read, read.time)
+        self._reads.append(_Read(seed, values, found, size))
+        self._rows += len(found.rows) or 1
+        self._bytes += size
+        if self._bytes + self._known_bytes > _MOST_BYTES:
+            self._known, self._siblings, self._known_bytes = {}, {}, 0
+        while self._rows > _MOST_ROWS or self._bytes > _MOST_BYTES:
+            oldest = self._reads.popleft()
+            self._rows -= len(oldest.found.rows) or 1
+            self._bytes -= oldest.size
+
+    def get(self, cover: Cover) -> SeedRows | None:
+        """Return the rows of a cover, if a read has brought them."""
+        while self._reads:
+            self._index(self._reads.popleft())
+        self._known_bytes += self._bytes
+        self._rows = self._bytes = 0
+        return self._known.get(cover)
+
+    def take_siblings(self, cover: Cover) -> list[Cover]:
+        """Return, once, the rows that were read with this one. A program that changes one often changes all."""
+        siblings = self._siblings.get(cover, [])
+        for each in siblings:
+            self._siblings.pop(each, None)
+        return siblings
+
+    def _index(self, read: _Read) -> None:
+        seed, found, layout = read.seed, read.found, read.seed.scan.layout
+        if not found.rows:
+            if seed.is_only_by_key and (cover := seed.scan.only_cover(read.values)):
+                self._known[cover] = found
+        elif seed.row is not None:
+            for shown in found.rows:
+                row = tuple([shown[place] for place in seed.row])
+                alone = SeedRows([row], found.read, found.time)
+                self._known.update(dict.fromkeys(layout.covers_of(row), alone))
+        elif seed.key is not None:
+            keys = (tuple([shown[place] for place in seed.key]) for shown in found.rows)
+            covers = [Cover(layout.name, layout.keys[0], key) for key in keys if None not in key]
+            self._siblings.update(dict.fromkeys(covers, covers))

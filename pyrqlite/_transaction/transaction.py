@@ -1,0 +1,492 @@
+"""A transaction from its beginning to its end. The server knows nothing of it before the commit.
+
+    IDLE -> ACTIVE -> COMMITTING -> ENDED
+              |           |
+              +-> FAILED <+-> REFUSED
+
+A rollback leads from any status to ENDED.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Iterator, Sequence, Set
+from contextlib import contextmanager, suppress
+from typing import TypeVar
+
+from pyrqlite._cluster.names import ClusterMovedError
+from pyrqlite._database.dry_run import DryRun, dry_run
+from pyrqlite._database.lock_queue import named_lock
+from pyrqlite._database.locks import Lock
+from pyrqlite._database.mode import Isolation
+from pyrqlite._database.request import SqlRequest
+from pyrqlite._database.schema import schema_after
+from pyrqlite._database.session import Session
+from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.regions import Region
+from pyrqlite._plan.syntax import only_adds
+from pyrqlite._protocol.messages import Item
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transaction.answers import take_probe
+from pyrqlite._transaction.commit import Commit
+from pyrqlite._transaction.dry_run_cost import DryRunCost
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.migration import Migration
+from pyrqlite._transaction.read_set import Probe, Reliance
+from pyrqlite._transaction.reflection import Reflection
+from pyrqlite._transaction.steps import Step, Write
+from pyrqlite._transaction.validate import has_doubts, validate
+from pyrqlite._transaction.workspace import Workspace
+from pyrqlite._transport.io import Flow
+from pyrqlite.errors import (
+    DatabaseError,
+    Error,
+    NotSupportedError,
+    OperationalError,
+    RowcountWarning,
+    SerializationError,
+)
+from pyrqlite.events import note_commit
+
+T = TypeVar("T")
+
+
+class Status(enum.Enum):
+    """Where a transaction is in its life."""
+
+    IDLE = enum.auto()  # it began by itself, and has nothing to apply or to validate
+    ACTIVE = enum.auto()
+    FAILED = enum.auto()  # statements raise until it is rolled back
+    COMMITTING = enum.auto()
+    # Its commit met a conflict, and fails again; any other statement begins anew.
+    REFUSED = enum.auto()
+    ENDED = enum.auto()
+
+
+class Transaction:
+    """One transaction of a session. Only this class sets its fields and `session.transaction`.
+
+    `begin` and `for_statement` make it that of the session. The constructor alone makes one for the driver's use.
+    """
+
+    def __init__(
+        self, session: Session, isolation: Isolation, *, is_explicit: bool = False
+    ) -> None:
+        self._session = session
+        self._status = Status.ACTIVE
+        # The program has asked for it, so BEGIN may not replace it.
+        self.is_explicit = is_explicit
+        # Why it has failed.
+        self.error: Exception | None = None
+        # How often its commit has met something newer.
+        self.conflicts = 0
+        self.log = Log(isolation)
+        # What gives results without the server, from the first write on.
+        self.workspace: Workspace | None = None
+        self.lock = Lock(session)
+        # The schema after its own DDL, if that is known.
+        self.schema: Schema | None = None
+        # An earlier one, if DDL has only added to it since, and the names in that DDL.
+        self._earlier_schema: Schema | None = None
+        self._added_names: set[str] = set()
+        self.dry_runs = DryRunCost()
+        self.reflection = Reflection()
+        # From its first `migration` block on.
+        self.migration: Migration | None = None
+        # SAVEPOINT has begun it, so the release of that savepoint commits it.
+        self._ends_with_release = False
+        # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
+        self._is_block = False
+
+    @property
+    def status(self) -> Status:
+        """Where it is in its life."""
+        if self._status is Status.ACTIVE and not self.is_explicit and self.log.is_empty:
+            return Status.IDLE
+        return self._status
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it waits for a commit or a rollback."""
+        return self.status in (Status.ACTIVE, Status.FAILED)
+
+    @property
+    def has_only_read(self) -> bool:
+        """Whether it began by itself, and has neither written nor failed."""
+        log = self.log
+        return not (self.is_explicit or log.writes or log.savepoints or self.error)
+
+    # Begin
+
+    @classmethod
+    def begin(
+        cls, session: Session, *, ends_with_release: bool = False, is_block: bool = False
+    ) -> Transaction:
+        """Begin an explicit transaction.
+
+        It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
+        """
+        cls.drop_refused(session)
+        if (old := session.transaction) is not None:
+            if old.is_explicit or old.log.writes or old.log.savepoints:
+                raise OperationalError("cannot start a transaction within a transaction")
+            old.check_usable()
+            old.discard()
+        transaction = session.transaction = cls(session, session.mode.isolation, is_explicit=True)
+        transaction._ends_with_release = ends_with_release
+        transaction._is_block = is_block
+        return transaction
+
+    @classmethod
+    def for_statement(cls, session: Session, *, writes: bool = True) -> Transaction | None:
+        """Return the transaction of the next statement, and begin one if the mode says so.
+
+        `writes` says whether the statement writes rows. Returns None if it is applied at once.
+        """
+        cls.drop_refused(session)
+        mode, old = session.mode, session.transaction
+        if mode.like_sqlite3 and old is not None and old.status is Status.IDLE:  # see `postpone`
+            old.is_explicit = True
+            if not writes:
+                old.discard()
+        if session.transaction is None and not mode.autocommit and (writes or mode.is_always_open):
+            session.transaction = cls(session, mode.isolation, is_explicit=mode.like_sqlite3)
+        return session.transaction
+
+    def postpone(self) -> None:
+        """Leave it to the next statement whether a transaction begins, if this one is still empty.
+
+        With the levels of `sqlite3` only a write begins one. That then goes on with this one.
+        """
+        if self.log.is_empty and not self.log.checks_keys:
+            self.is_explicit = False
+
+    @staticmethod
+    def drop_refused(session: Session) -> None:
+        """End a transaction whose commit was refused: the program goes on, or runs it again, as with PostgreSQL."""
+        if session.transaction is not None and session.transaction._status is Status.REFUSED:
+            session.transaction.discard()
+
+    # Commit
+
+    def commit(self) -> Flow[None]:
+        """Apply the writes, and end the transaction. After an error, a second commit fails too.
+
+        Raises SerializationError if it would read something else now; then nothing is applied.
+        """
+        session = self._session
+        if session.is_pipelined:
+            raise NotSupportedError("commit after the pipeline block, not inside of it")
+        try:
+            session.transaction = None
+            yield from self._commit()
+        except Error as error:
+            self._stay_failed(error)
+            raise
+        except RowcountWarning:  # a filter has made it an error, but all is applied
+            raise
+        except BaseException:  # a signal handler may raise any class
+            self._stay_failed(OperationalError("the commit was interrupted: roll back"))
+            raise
+
+    def _stay_failed(self, error: Error) -> None:
+        """Wait for a rollback. Else a repeated commit would succeed, and store nothing."""
+        session = self._session
+        # A program for `sqlite3` believes that its writes are still there, and may add more.
+        expects_writes = session.mode.like_sqlite3 or session.has_sqlite3_interface
+        is_refused = isinstance(error, SerializationError) and not expects_writes
+        session.transaction = self
+        self._status, self.error = Status.REFUSED if is_refused else Status.FAILED, error
+
+    def commit_after(self, flow: Flow[T]) -> Flow[T]:
+        """Run `flow`, which has all statements of a transaction of the driver, and commit."""
+        try:
+            result = yield from flow
+        except SerializationError as error:
+            note_commit(1)
+            self._note_conflict(error)
+            yield from self.abort(error)
+            raise
+        else:
+            yield from self._commit()
+            return result
+        finally:
+            self.discard()
+
+    def _commit(self) -> Flow[None]:
+        commit = Commit(self._session, self.log, self.workspace, self.lock)
+        self._status = Status.COMMITTING
+        is_lost = False
+        try:
+            if self.error is not None:
+                raise self.error
+            yield from commit.run()
+        except SerializationError as error:
+            is_lost = True
+            self._note_conflict(error)
+            yield from self.lock.release()
+            raise
+        finally:
+            self.discard()
+            self.conflicts = commit.conflicts or int(is_lost)
+            note_commit(self.conflicts)
+        self._session.has_conflicted = self._session.has_failed_write = False
+
+    def _note_conflict(self, error: SerializationError) -> None:
+        """Let the next transaction read at the leader, and lock what this one had a conflict about."""
+        session = self._session
+        session.has_conflicted = True
+        session.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
+        # Every reader of a table depends on its unspecified rows. Clients that use other rows need not wait.
+        session.contended_names = frozenset(
+            name for name in error.names if not Region(name).is_unspecified_rows
+        )
+        session.database.row_keys.clear()
+
+    # Roll back and abort
+
+    def rollback(self) -> None:
+        """End the transaction without its writes.
+
+        It sends nothing, so a cancelled task can call it. `release_locks` then lets other processes go on.
+        """
+        if isinstance(self.error, SerializationError):
+            self._note_conflict(self.error)
+        elif self.log.has_used_data:  # it was the next one; a pool's ping is not
+            self._session.has_conflicted = self._session.has_failed_write = False
+        self.discard()
+
+    def discard(self) -> None:
+        """End the transaction, and learn nothing from it for the next one."""
+        self._status = Status.ENDED
+        self.lock.abandon()
+        self._close_workspace()
+        if self._session.transaction is self:
+            self._session.transaction = None
+
+    def _close_workspace(self) -> None:
+        workspace, self.workspace = self.workspace, None
+        if workspace is not None:
+            workspace.close()
+
+    def begin_again(self) -> None:
+        """Forget the first statement, of which the program has not been told. Locks and savepoints stay."""
+        self._close_workspace()
+        self.log = self.log.without_statements()
+        self.schema = self._earlier_schema = None
+
+    def abort(self, error: Exception) -> Flow[None]:
+        """Let the transaction fail, and release its lock: nobody need wait for the rollback."""
+        self.fail(error)
+        yield from self.lock.release()
+
+    def fail(self, error: Exception) -> None:
+        """Refuse all further statements, and let a commit raise `error`. Its lock is not kept any more."""
+        if self._status is not Status.ENDED:
+            self._status, self.error = Status.FAILED, error
+            self.lock.abandon()
+
+    def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
+        """Undo what SQLite undoes after a violation with one of these resolutions. If in doubt, abort."""
+        if "ROLLBACK" in resolutions:
+            yield from self.abort(error)
+            if len(resolutions) == 1 and not self._is_block:
+                self.rollback()
+
+    # Savepoints
+
+    def savepoint(self, name: str) -> None:
+        """Set a savepoint."""
+        with self._failing_if_interrupted():
+            self.log.savepoint(name)
+
+    def release(self, name: str) -> Flow[None]:
+        """Remove a savepoint and those after it. If it has begun the transaction, commit."""
+        with self._failing_if_interrupted():
+            self.log.release(name)
+        if self._ends_with_release and not self.log.savepoints:
+            yield from self.commit()
+
+    def rollback_to(self, name: str) -> None:
+        """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
+        with self._failing_if_interrupted():
+            undone = self.log.rollback_to(name)
+            if self.workspace is not None:
+                self.workspace.note_undone(undone)
+            self.schema = self._earlier_schema = None
+            if (ddl := self.log.last_ddl) is not None:
+                self.schema = ddl.schema_after
+
+    @contextmanager
+    def _failing_if_interrupted(self) -> Iterator[None]:
+        """Fail after an error of a signal handler: a part of the statement may have happened."""
+        try:
+            yield
+        except Error:
+            raise
+        except BaseException:
+            self.fail(OperationalError("a statement about a savepoint was interrupted: roll back"))
+            raise
+
+    # Statements
+
+    def check_usable(self) -> None:
+        """Raise OperationalError if the transaction has failed or ended."""
+        if self._status is Status.FAILED and isinstance(self.error, ClusterMovedError):
+            if not (self.is_explicit or self.log.writes or self.log.savepoints):
+                self._status = Status.REFUSED  # a program that only reads never rolls back
+            raise self.error
+        if self._status is Status.FAILED:
+            raise OperationalError(
+                f"the transaction has failed, and has to be rolled back before anything else: {self.error}"
+            )
+        if self._status is Status.ENDED:
+            raise OperationalError(
+                "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
+                "Open a connection for each task"
+            )
+
+    def shows_one_state(self) -> bool:
+        """Return whether each result is validated against the earlier ones before the program sees it.
+
+        A transaction that began by itself may only read and never commit. It must not fail for that, unless it
+        is inside a block, which is a savepoint there.
+        """
+        is_asked_for = self.is_explicit or bool(self.log.savepoints)
+        return is_asked_for and self.log.isolation is Isolation.SERIALIZABLE
+
+    def accepts_follower(self) -> bool:
+        """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
+        return (
+            self.log.isolation is Isolation.SERIALIZABLE
+            and self.lock.holder is None  # else it must see the last holder's writes
+            and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
+        )
+
+    def probe(self) -> Probe | None:
+        """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
+        read_set = self.log.read_set
+        has_covers = self.workspace is not None and self.workspace.covers.steps
+        is_useful = has_covers or (not read_set.is_empty and self.shows_one_state())
+        return read_set.probe() if is_useful else None
+
+    def check_consistent(self, reliance: Reliance = Reliance.SHOWN) -> Flow[None]:
+        """Raise SerializationError if what was read was never the state of the database."""
+        log, workspace = self.log, self.workspace
+        if has_doubts(log, workspace, reliance) or not log.read_set.has_one_time:
+            yield from validate(self._session, log, workspace, reliance=reliance)
+
+    def validate(self, steps: Iterable[Step]) -> Flow[int]:
+        """Run these steps again, and all in doubt. Raises SerializationError if a result has changed."""
+        return validate(self._session, self.log, self.workspace, steps)
+
+    def lock_name(self, name: str) -> Flow[None]:
+        """Wait for a lock that the program has named."""
+        self.is_explicit = True  # else a block would replace the transaction, and lose the lock
+        self.lock.abandon_optional()  # no commit validates what the name stands for
+        yield from self.lock.acquire(named_lock(name))
+
+    def begin_migration(self) -> None:
+        """Treat the rest of the transaction as a migration, which nobody runs again after a conflict."""
+        self.migration = self.migration or Migration(self.log)
+
+    def hold_for(self, plan: Plan) -> Flow[None]:
+        """Make other writers wait if this is a migration, and its next statement needs that."""
+        before = self.log.schema.base
+        if self.migration is None or before is None or self.lock.has_hold:
+            return
+        if self.migration.needs_hold(plan, before):
+            yield from self.lock.lease()
+            if self.workspace is not None:  # it lacks what others have written until now
+                yield from self.validate(self.workspace.covers.leave_follower())
+
+    def add(self, write: Write) -> None:
+        """Append a write."""
+        self.check_usable()
+        self.log.add_write(write)
+        if write.definition is not None:
+            if self.schema is not None:
+                self._earlier_schema, self._added_names = self.schema, set()
+            self._added_names |= names_in(write.definition.tree)
+            if not only_adds(write.definition):
+                self._earlier_schema = None
+            self.schema = write.schema_after
+
+    def workspace_for(self, schema: Schema | None) -> Workspace:
+        """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
+        self.check_usable()
+        if self.log.changes_schema:
+            schema = self.log.schema.base  # the workspace begins without the DDL
+        if schema is None:
+            raise NeedsServer("the user may not read the schema")
+        if self._session.has_failed_write:
+            raise NeedsServer("a write of the last transaction has failed at its commit")
+        workspace = self.workspace = self.workspace or Workspace(self._session, self.log, schema)
+        workspace.check_schema(schema)
+        workspace.raise_limits(self.dry_runs.rows)
+        return workspace
+
+    def run_after_writes(
+        self, items: Sequence[Item], writes: Sequence[Write] | None = None
+    ) -> Flow[DryRun]:
+        """Return the results of `items` in a dry run after the writes so far, or after these.
+
+        If one of those fails now, or has another result than it had, this aborts and raises.
+        """
+        session, log = self._session, self.log
+        earlier = log.writes if writes is None else writes
+        self.dry_runs.add(earlier)
+        request, probe = SqlRequest(), self.probe()
+        probed = None if probe is None else request.add(probe.item)
+        places = [(write, request.extend(write.dry_run_items)) for write in earlier]
+        asked = request.extend(items)
+        clock, results = yield from dry_run(session, request.items, has_keys_off=log.has_keys_off)
+        time = take_probe(session, log, clock, probe, None if probed is None else results[probed])
+        self.check_usable()
+        try:
+            for write, place in places:
+                write.check(results[place])
+        except DatabaseError as error:
+            yield from self.abort(error)
+            raise
+        if probe is not None and writes is None:
+            log.read_set.settle_assumed(time)
+        return DryRun(clock, results[asked])
+
+    def abort_on_conflict(self, flow: Flow[T]) -> Flow[T]:
+        """Run a flow that may validate, outside of a statement."""
+        try:
+            return (yield from flow)
+        except SerializationError as error:
+            yield from self.abort(error)
+            raise
+
+    def schema_for(self, statement: Statement) -> Flow[Schema]:
+        """Return `own_schema`, or an earlier one by which a write means the same.
+
+        Migrations note their version after each step. To read a large schema each time would be slow.
+        """
+        earlier = self._earlier_schema
+        if self.schema is None and earlier is not None and statement.kind is StatementKind.WRITE:
+            write = WritePlan.of(statement, earlier)
+            access = write.access.wide
+            if access.has_known_tables and self._added_names.isdisjoint(
+                write.used_names | access.tables
+            ):
+                return earlier
+        return (yield from self.own_schema())
+
+    def own_schema(self) -> Flow[Schema]:
+        """Return the schema after the DDL of the transaction."""
+        if self.schema is None:
+            with suppress(NeedsServer):
+                workspace = self.workspace_for(self.log.schema.base)
+                self.schema = yield from self.abort_on_conflict(workspace.own_schema())
+        if self.schema is None:
+            self.schema = yield from schema_after(
+                self._session, self.log.dry_run_items, has_keys_off=self.log.has_keys_off
+            )
+        return self.schema

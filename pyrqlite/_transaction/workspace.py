@@ -1,0 +1,343 @@
+"""The workspace of a transaction: a sandbox that follows its log, and the covers that this needs.
+
+The state of the sandbox follows from the log and the covers. So one mechanism, `_catch_up`, does all of this: it
+runs what was put off, repairs the sandbox after an interruption, and validates the steps after a cover has changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, TypeVar
+
+from pyrqlite._database.mode import Isolation
+from pyrqlite._database.session import Session
+from pyrqlite._plan.covers import Cover, NeedsServer, Row, SandboxLost
+from pyrqlite._plan.sandbox_writes import redefined_table
+from pyrqlite._sandbox.pool import give_back, take_sandbox
+from pyrqlite._sql.schema import Schema, schema_from_rows
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.covers import WORK_BEFORE_PAUSE, Covers, NewRows
+from pyrqlite._transaction.dependencies import Dependencies
+from pyrqlite._transaction.digest import Digest
+from pyrqlite._transaction.fetch import scale_for
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.steps import Binding, CoverStep, SavepointStep, Step, Write
+from pyrqlite._transport.io import Flow, Sleep
+from pyrqlite.errors import OperationalError
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.sandbox import Attempt, Sandbox
+
+T = TypeVar("T")
+
+# Each level of a join, of triggers or of a cascade is a request.
+_MOST_ROUNDS = 8
+_WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
+
+
+class _Missing(Exception):
+    """The sandbox cannot go on before these covers are fetched; with none, before a pause."""
+
+    def __init__(self, covers: Sequence[Cover] = ()) -> None:
+        self.covers = covers
+
+
+class Workspace:
+    """Gives the results of statements after the writes of a transaction."""
+
+    def __init__(self, session: Session, log: Log, schema: Schema) -> None:
+        self._session, self._log = session, log
+        self.schema = self._equal_schema = schema
+        self._encoding = session.database.capabilities.encoding
+        self.overridden = session.database.capabilities.overridden
+        self._dependencies = Dependencies(log)
+        self.covers = Covers(session, log, schema, self._dependencies)
+        # A cover has changed, and the results of the steps were not compared since.
+        self.has_new_rows = False
+        self._sandbox: Sandbox | None = None
+        # So many steps of the log are in the sandbox, and so many rows of the next one.
+        self._applied = self._applied_rows = 0
+        # What else it has: a step that is not in the log yet, or True after an interruption.
+        self._extra: Step | bool = False
+        self._work = 0
+        # A pause has come in the middle of this cover.
+        self._loading: tuple[Binding, Cover] | None = None
+        # The tables that the first steps, so many, have dropped or altered, or written on the server alone.
+        self._disturbed: set[str | None] = set()
+        self._examined = 0
+        self._is_closed = False
+        log.keep_all()
+
+    def close(self) -> None:
+        """Free the rows."""
+        sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
+        if sandbox is not None and self._extra is not True:
+            give_back(self.schema, self._encoding, sandbox)
+
+    def check_schema(self, schema: Schema) -> None:
+        """Raise NeedsServer unless this schema is that of the workspace, except for the driver's own tables."""
+        if schema is not self._equal_schema:
+            if not schema.has_same_objects(self.schema):
+                raise NeedsServer("the schema has changed")
+            self._equal_schema = schema
+
+    @property
+    def has_old_server(self) -> bool:
+        """Whether a node may have an SQLite before 3.53."""
+        return not self._session.database.capabilities.has_exact_json_reals
+
+    def raise_limits(self, cost: int) -> None:
+        """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
+        if (scale := scale_for(cost)) != self.covers.scale:
+            self.covers.raise_limits(scale)
+            if any(each.binding and each.binding.refused_at for each in self._log.writes):
+                self._extra = True
+
+    # New steps. The caller adds each to the log, and then calls `accept`.
+
+    def run(self, step: Step) -> Flow[Attempt]:
+        """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
+        assert step.binding is not None
+        self._work += _WORK_OF_STATEMENT
+        # Else a loop that needs no server could not be cancelled.
+        if self._work > WORK_BEFORE_PAUSE:
+            yield from self._wait_for((), 0)
+        rounds = 0
+        while True:
+            sandbox = yield from self._catch_up()
+            try:
+                attempt = self._attempt(sandbox, step.binding, step.binding.rows)
+            except _Missing as missing:
+                covers = missing.covers
+            else:
+                # A query and a write that fails leave nothing behind.
+                self._extra = step if attempt.plan.target and not attempt.error else False
+                return attempt
+            rounds += bool(covers)
+            yield from self._wait_for(covers, rounds)
+
+    def define(self, write: Write) -> Flow[None]:
+        """Run DDL after all steps. Raises NeedsServer, and SerializationError."""
+        yield from self._with_sandbox(
+            lambda sandbox: self._define(sandbox, write, is_accepted=False)
+        )
+        self._extra = write
+
+    def shows_doubted(self, step: Step, attempt: Attempt) -> bool:
+        """Return whether others are known to have changed rows that a result may show."""
+        return self._dependencies.shows_doubted(step, attempt, self.covers.steps)
+
+    def accept(self, step: Step, attempt: Attempt | None = None) -> None:
+        """Take the step that has just run as the last one of the log, and have the commit validate its result."""
+        if attempt is not None:
+            step.told = Digest.of(attempt.told, step.is_ordered)
+            self._dependencies.note_result(step, attempt)
+        # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
+        if self._extra in (step, False) and self._applied == len(self._log.steps) - 1:
+            is_in_sandbox = self._extra is step or not isinstance(step, Write)
+            self._applied += is_in_sandbox
+            self._extra = False
+
+    def note_undone(self, steps: Iterable[Step]) -> None:
+        """Have the commit validate what the success of undone writes has shown."""
+        if self._log.isolation is Isolation.SERIALIZABLE:
+            for step in steps:
+                self._dependencies.note_undone(step)
+
+    # The schema after DDL
+
+    def own_schema(self) -> Flow[Schema]:
+        """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
+        answers = yield from self._with_sandbox(lambda sandbox: sandbox.describe())
+        return replace(schema_from_rows(answers), tracked=self.schema.tracked)
+
+    def whole_tables(self) -> Flow[frozenset[str]]:
+        """Return the tables that the transaction has made, and all of whose rows are here."""
+        return self._with_sandbox(lambda sandbox: sandbox.whole_tables)
+
+    def is_intact(self, table: str) -> bool:
+        """Return whether a table is one of the server, and the sandbox has run all writes to it."""
+        for step in self._log.steps[self._examined :]:
+            if isinstance(step, Write) and not step.is_local:
+                ddl = step.definition
+                self._disturbed.update([redefined_table(ddl.tree)] if ddl else step.changed())
+        self._examined = len(self._log.steps)
+        return table in self.schema.tables and table not in self._disturbed
+
+    def _with_sandbox(self, action: Callable[[Sandbox], T]) -> Flow[T]:
+        """Call a function after all steps. If that is interrupted, the sandbox is filled anew."""
+        sandbox = yield from self._catch_up()
+        self._extra = True
+        try:
+            result = action(sandbox)
+        except NeedsServer:
+            self._extra = False
+            raise
+        self._extra = False
+        return result
+
+    def _define(self, sandbox: Sandbox, write: Write, *, is_accepted: bool) -> None:
+        assert isinstance(write.definition, Statement)
+        effect = sandbox.define(write.definition, is_accepted=is_accepted)
+        for name in effect.made:
+            self._dependencies.note_sources(name, effect.used)
+
+    # Validation
+
+    def replace_rows(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+        """Take the rows that covers have at this time. `compare` has to follow."""
+        if not changes:
+            return
+        self._extra = True
+        # After increments no result rests on the values, unless ROLLBACK TO makes the success of one a result.
+        self.has_new_rows |= bool(self._log.savepoints) or any(
+            self._dependencies.has_shown(step.cover.table) or not new.has_same_keys
+            for step, new in changes.items()
+        )
+        self.covers.replace(changes, time)
+
+    def compare(self) -> Flow[None]:
+        """Run the steps on new rows. Raises SerializationError if a result is another now."""
+        if self.has_new_rows:
+            yield from self._catch_up()
+
+    # The log
+
+    def _catch_up(self) -> Flow[Sandbox]:
+        """Bring the sandbox to the end of the log. Raises SerializationError if a result is another now."""
+        place, rounds = 0, 0
+        while True:
+            sandbox = self._clean_sandbox()
+            if self._applied == len(self._log.steps):
+                self.has_new_rows = False
+                return sandbox
+            if place != self._applied:
+                place, rounds = self._applied, 0
+            step = self._log.steps[place]
+            try:
+                try:
+                    self._apply(sandbox, step)
+                except _Missing as missing:
+                    rounds += bool(missing.covers)
+                    yield from self._wait_for(missing.covers, rounds)
+            except NeedsServer:
+                assert isinstance(step, Step)
+                assert step.binding is not None
+                if step.is_local and step.told is not None:
+                    raise step.conflict() from None  # it could run before others changed its rows
+                step.binding.refused_at = self.covers.scale
+
+    def _clean_sandbox(self) -> Sandbox:
+        """Return the sandbox with the first steps of the log, and nothing else."""
+        if self._is_closed:
+            raise OperationalError(
+                "the transaction was rolled back, by another task, while this statement ran: it has no effect"
+            )
+        if self._sandbox is None:
+            self._sandbox = take_sandbox(self.schema, self._encoding)
+        elif self._extra is not False:
+            self._extra = True
+            self._sandbox.reset()
+            self._dependencies.forget_loaded()
+            self._applied, self._applied_rows, self._loading = 0, 0, None
+        self._extra = False
+        if self._log.has_keys_off:
+            self._sandbox.enforce_foreign_keys(False)
+        return self._sandbox
+
+    def _apply(self, sandbox: Sandbox, step: Step | SavepointStep) -> None:
+        """Run the next step of the log, or a part of it."""
+        is_done = True
+        if isinstance(step, SavepointStep):
+            self._extra = True
+            if step.verb == "SAVEPOINT":
+                sandbox.savepoint()
+            else:
+                (sandbox.release if step.verb == "RELEASE" else sandbox.rollback_to)(step.depth)
+        elif self._is_needed(step):
+            self._work += _WORK_OF_STATEMENT
+            if self._work > WORK_BEFORE_PAUSE:
+                raise _Missing
+            is_done = self._apply_statement(sandbox, step)
+        if is_done:
+            self._applied, self._applied_rows = self._applied + 1, 0
+        self._extra = False
+
+    def _is_needed(self, step: Step) -> bool:
+        # At READ COMMITTED undone statements promise nothing.
+        is_forgotten = step.is_undone and self._log.isolation is not Isolation.SERIALIZABLE
+        return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
+
+    def _apply_statement(self, sandbox: Sandbox, step: Step) -> bool:
+        """Return whether that was all of it."""
+        binding = step.binding
+        if binding is not None and step.is_local and step.told is not None:
+            attempt = self._attempt(sandbox, binding, binding.rows)
+            if not step.seal().matches(attempt.told):
+                raise step.conflict()
+            self._dependencies.note_result(step, attempt)
+            self._work += len(binding.rows)
+            return True
+        assert isinstance(step, Write)
+        if binding is not None and binding.refused_at < self.covers.scale:
+            return self._apply_rows(sandbox, binding)
+        self._extra = True
+        if step.definition is not None:
+            self._define(sandbox, step, is_accepted=True)
+        else:
+            sandbox.mark_stale(step.changed())
+        return True
+
+    def _apply_rows(self, sandbox: Sandbox, binding: Binding) -> bool:
+        """Run some rows of a write whose result was certain, or has come from a dry run."""
+        rows = binding.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
+        attempt = self._attempt(sandbox, binding, rows)
+        if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
+            self._extra = False
+            raise NeedsServer("it fails here, but the transaction has accepted it")
+        self._dependencies.note_effect(attempt)
+        self._work += len(rows)
+        self._applied_rows += len(rows)
+        return self._applied_rows == len(binding.rows)
+
+    def _attempt(self, sandbox: Sandbox, binding: Binding, rows: Sequence[Row]) -> Attempt:
+        """Run a statement with the covers that are at hand. If it returns, the caller has to set `_extra`."""
+        covers = self.covers
+        self._extra = True
+        try:
+            if self._loading and self._loading[0] is binding and self._loading[1] in covers.steps:
+                self._load(sandbox, *self._loading)
+            while (
+                attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
+            ).missing:
+                missing = dict.fromkeys(map(covers.widened, attempt.missing))
+                if unknown := [cover for cover in missing if not covers.is_at_hand(cover)]:
+                    raise _Missing(unknown)
+                for cover in missing:
+                    self._load(sandbox, binding, cover)
+        except SandboxLost:
+            raise
+        except (_Missing, NeedsServer):
+            self._extra = False
+            raise
+        return attempt
+
+    def _load(self, sandbox: Sandbox, binding: Binding, cover: Cover) -> None:
+        if self._work > WORK_BEFORE_PAUSE:
+            raise _Missing
+        step = self.covers.steps[cover]
+        self._loading = None if sandbox.load(cover, step.rows) else (binding, cover)
+        self._dependencies.note_loaded(step)
+        self._work += len(step.rows)
+        if self._loading:
+            raise _Missing
+
+    def _wait_for(self, covers: Sequence[Cover], rounds: int) -> Flow[None]:
+        if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
+            raise NeedsServer("its rows lead to ever more rows")
+        self._work = 0
+        if covers:
+            yield from self.covers.fetch(covers)
+        else:
+            yield Sleep(0)

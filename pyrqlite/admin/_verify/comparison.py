@@ -1,0 +1,333 @@
+"""The comparison of nodes, table by table and in pieces.
+
+Each piece is first read from every node as it is. Nodes apply the log at different times, so a difference may only
+mean that one of them is late. So the driver then writes a statement to the log that copies the piece into a table.
+All nodes execute it at the same entry of the log. These copies differ only if the nodes do, even if others write.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import operator
+import time
+import uuid
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from itertools import chain
+from typing import Any
+
+from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite._database.session import send_statements
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.messages import Item, item
+from pyrqlite._transport.io import RequestKind
+from pyrqlite.admin._verify.report import ComparedNode, ComparedRow, Report, TableReport
+from pyrqlite.admin._verify.tables import (
+    COPY,
+    SCHEMA,
+    ComparedTable,
+    Key,
+    Sql,
+    end_of_piece,
+    find_tables,
+)
+from pyrqlite.admin._verify.untracked_writes import find_untracked
+from pyrqlite.connection import Connection
+from pyrqlite.errors import (
+    DatabaseError,
+    OperationalError,
+    ProgrammingError,
+    UnreachableError,
+    hides_locals,
+)
+from pyrqlite.options import Options, resolve
+
+ComparedRows = list[tuple[Any, ...]]
+
+_ENDPOINT = EXECUTE._replace(is_transaction=True)
+_NEEDS_ADDRESSES = (
+    "To compare the nodes, each must be reached at an address of its own. Behind a load balancer, run this where "
+    "their advertised addresses work, or name an address for each node and add ?discovery=false"
+)
+
+
+@hides_locals
+def verify(
+    target: str | None = None,
+    *,
+    tables: Sequence[str] = (),
+    most_rows: int = 20,
+    wait: float = 30.0,
+    watch: float = 0.0,
+    **options: Any,
+) -> Report:
+    """Compare what all nodes of a cluster hold with what its leader holds.
+
+    Args:
+
+    - target: as in `pyrqlite.connect`, and so are the other `options`. With `discovery=False` only the nodes
+      that the target names are compared.
+    - tables: compare these only.
+    - most_rows: how many rows that differ to keep of each table; all are counted.
+    - wait: how many seconds to wait for a node that is late in applying the log.
+    - watch: for how many seconds to look for untracked tables that other programs write; 0 does not look.
+
+    Raises:
+
+    - pyrqlite.OperationalError: the leader cannot be reached, or the user lacks a permission.
+    """
+    resolved = resolve(Options(target, **{**options, "autocommit": True}))
+    with ExitStack() as stack:
+        connection = stack.enter_context(closing(Connection(resolved)))
+        report = Report(_members(connection, wait))
+        leader, reader = report.nodes[0], connection
+        if len(report.nodes) > 1 and leader.problem is None:
+            readers = {
+                member.id: stack.enter_context(closing(_reader(resolved, member)))
+                for member in report.compared
+            }
+            comparison = _Comparison(connection, readers, report, most_rows, wait)
+            stack.callback(comparison.drop_copy)
+            comparison.run(tables)
+            reader = readers[leader.id]
+        if watch > 0:
+            report.untracked = find_untracked(connection, reader, tables, watch)
+        return report
+
+
+def _members(connection: Connection, wait: float) -> list[ComparedNode]:
+    """Return the nodes of the cluster, the leader first."""
+    options = connection.options
+    deadline = time.monotonic() + wait
+    while True:
+        if options.discovery or options.is_embedded:
+            listed = connection.admin.nodes()
+        else:
+            listed = [_ask_node(connection, str(node)) for node in options.nodes()]
+        if any(node.leader for node in listed):
+            break
+        # A node that has just started lists no others until it hears from the leader.
+        if time.monotonic() > deadline:
+            raise OperationalError("none of the nodes leads the cluster: name its leader, too")
+        time.sleep(0.1)
+    members = {node.id: _member(connection, node) for node in listed}
+    addresses = Counter(member.address for member in members.values())
+    for member in members.values():
+        # The driver might compare one node with itself.
+        if member.problem is None and addresses[member.address] > 1:
+            member.problem = f"other nodes have the same address. {_NEEDS_ADDRESSES}"
+    return sorted(members.values(), key=lambda member: not member.leader)
+
+
+def _ask_node(connection: Connection, url: str) -> NodeInfo:
+    try:
+        store = connection.admin.status("store", node=url)
+    except OperationalError as error:
+        return NodeInfo(url, "", url, True, False, False, error=str(error))
+    if len(connection.options.nodes()) == 1 < len(store.get("nodes") or ()):
+        raise OperationalError(f"{url} is only one address of several nodes. {_NEEDS_ADDRESSES}")
+    leads = (store.get("leader") or {}).get("node_id") == store["node_id"]
+    return NodeInfo(store["node_id"], store["addr"], url, True, leads, True)
+
+
+def _member(connection: Connection, node: NodeInfo) -> ComparedNode:
+    member = ComparedNode(node.id, node.api_address, node.address, node.leader, node.voter)
+    if not node.reachable or node.api_address is None:
+        member.problem = f"cannot be reached: {node.error or 'it has no API address'}"
+        return member
+    if connection.options.discovery:
+        try:
+            address = connection.session.cluster.node_at(node.api_address)
+        except ValueError as error:
+            member.problem = str(error)
+            return member
+        if address is None:
+            member.problem = "`translate_address` leaves it out"
+        else:
+            member.address = str(address)
+    return member
+
+
+def _reader(options: Options, member: ComparedNode) -> Connection:
+    """Return a connection that reads what this node holds, and never asks another one."""
+    scheme, _, host = str(member.address).partition("://")
+    own = dataclasses.replace(options, scheme=scheme, host=host, discovery=False, level="none")
+    return Connection(own)
+
+
+def _are_same(one: ComparedRows, other: ComparedRows) -> bool:
+    """Return whether all values are equal and of one type: to Python, 1 equals 1.0."""
+    types, other_types = (map(type, chain.from_iterable(rows)) for rows in (one, other))
+    return one == other and all(map(operator.is_, types, other_types))
+
+
+class _LateError(Exception):
+    """A node does not apply the log in time."""
+
+
+class _Comparison:
+    """Fills the report."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        readers: dict[str, Connection],
+        report: Report,
+        most_rows: int,
+        wait: float,
+    ) -> None:
+        self._connection = connection
+        self._readers = readers
+        self._report = report
+        self._most_rows = most_rows
+        self._wait = wait
+        self._run = f"{COPY}{uuid.uuid4().hex[:8]}_"
+        self._copies = 0
+
+    def run(self, names: Sequence[str]) -> None:
+        """Compare the schema, and the tables of these names, or all."""
+        tables = find_tables(self._connection, names)
+        schema = TableReport(SCHEMA.name)
+        # After this, each node has applied the log as far as the tables' definitions.
+        self._note(SCHEMA, schema, self._read_copies(schema, SCHEMA.rows(None, None)))
+        for member in self._report.compared:
+            member.problem = schema.problems.get(member.id)
+        wanted = {table.name for table in tables}
+        self._report.schema = [row for row in schema.shown if not names or row.table in wanted]
+        for table in tables:
+            report = TableReport(table.name, table.key)
+            self._report.tables.append(report)
+            if table.order:
+                self._compare(table, report)
+            if not table.order or (not table.key and report.has_other_rows):
+                # A VACUUM may have given the rows other rowids on one node.
+                self._compare_contents(table, report)
+
+    def _compare(self, table: ComparedTable, report: TableReport) -> None:
+        after: Key | None = None
+        while self._members(report):
+            end: Key | None = None
+            for member in self._members(report):
+                with self._failures_of(member, report):
+                    end = end_of_piece(self._read(member, table.sizes(after, end))) or end
+            query = table.rows(after, end)
+            found: dict[str, ComparedRows] = {}
+            for member in self._members(report):
+                with self._failures_of(member, report):
+                    found[member.id] = self._read(member, query)
+            first = next(iter(found.values()), [])
+            report.rows += len(first)
+            if not all(_are_same(first, rows) for rows in found.values()):
+                self._note(table, report, self._read_copies(report, query))
+            if end is None:
+                return
+            after = end
+
+    def _compare_contents(self, table: ComparedTable, report: TableReport) -> None:
+        """Compare how often each row occurs in the complete table, whatever its rowid."""
+        report.forget()
+        query = dataclasses.replace(table, order=()).rows(None, None)
+        found = self._read_copies(report, query)
+        report.rows = len(next(iter(found.values()), ()))
+        # With its number among equal rows, each row has a key.
+        for rows in found.values():
+            seen: Counter[str] = Counter()
+            for at, row in enumerate(rows):
+                seen[repr(row)] += 1
+                rows[at] = (repr(row), seen[repr(row)], *row)
+        self._note(dataclasses.replace(table, order=("content", "number")), report, found)
+
+    def _note(
+        self, table: ComparedTable, report: TableReport, found: dict[str, ComparedRows]
+    ) -> None:
+        """Add the rows that differ to the report."""
+        if not self._members(report):
+            return
+        width = len(table.order)
+        by_key = {
+            node: {repr(row[:width]): row[width:] for row in rows} for node, rows in found.items()
+        }
+        leader = next(iter(by_key.values()))
+        for key in dict.fromkeys(key for rows in by_key.values() for key in rows):
+            row = leader.get(key)
+            others = {
+                node: rows.get(key)
+                for node, rows in by_key.items()
+                if repr(rows.get(key)) != repr(row)
+            }
+            if others:
+                most = len(report.shown) + 1 if table is SCHEMA else self._most_rows
+                report.add(ComparedRow(table.columns, table.key, row, others), most)
+
+    def _members(self, report: TableReport) -> list[ComparedNode]:
+        """Return the leader and the nodes to compare with it; none if one side is missing."""
+        found = [each for each in self._report.compared if each.id not in report.problems]
+        return found if len(found) > 1 and found[0].leader else []
+
+    @contextmanager
+    def _failures_of(self, member: ComparedNode, report: TableReport) -> Iterator[None]:
+        """Note why a node, or only its table, cannot be read, and go on without it."""
+        try:
+            yield
+        except _LateError as error:
+            member.problem = str(error)
+        except UnreachableError as error:
+            member.problem = (
+                f"cannot be reached from here: {error.attempts[-1].cause}. {_NEEDS_ADDRESSES}"
+            )
+        except DatabaseError as error:
+            if not error.attempts:  # the node has answered, with an error of SQLite
+                report.problems[member.id] = str(error)
+            elif member.leader:
+                raise
+            else:
+                member.problem = str(error)
+
+    def _read(self, member: ComparedNode, query: Sql) -> ComparedRows:
+        found: ComparedRows = self._readers[member.id].execute(query.text, query.values).fetchall()
+        return found
+
+    def _read_copies(self, report: TableReport, query: Sql) -> dict[str, ComparedRows]:
+        """Have all nodes copy these rows at the same entry of the log, and return the copies."""
+        self.drop_copy()
+        self._copies += 1
+        name = f"{self._run}{self._copies}"
+        self._apply(
+            f"DROP TABLE IF EXISTS {name}",  # the request may be sent again
+            item(f"CREATE TABLE {name} AS {query.text}", query.values),
+        )
+        found: dict[str, ComparedRows] = {}
+        for member in self._members(report):
+            with self._failures_of(member, report):
+                found[member.id] = self._read_copy(member, name)
+        return found
+
+    def _read_copy(self, member: ComparedNode, name: str) -> ComparedRows:
+        """Return the node's copy, after waiting until the node has made it."""
+        waited, pause = 0.0, 0.01
+        while True:
+            try:
+                return self._read(member, Sql(f"SELECT * FROM {name}"))
+            except ProgrammingError:  # there is no such table
+                if waited >= self._wait:
+                    raise _LateError(
+                        f"it is late: it did not apply a write in {self._wait:g} seconds; raise `wait`"
+                    ) from None
+            time.sleep(pause)
+            waited += pause
+            pause = min(pause * 1.5, 1.0)
+
+    def drop_copy(self) -> None:
+        """Remove the last copy from all nodes."""
+        if self._copies:
+            self._apply(f"DROP TABLE IF EXISTS {self._run}{self._copies}")
+
+    def _apply(self, *items: Item) -> None:
+        session = self._connection.session
+        timeout = self._connection.options.timeout
+        answer = self._connection.run(
+            send_statements(session, _ENDPOINT, list(items), timeout, RequestKind.REPEATABLE_WRITE)
+        )
+        for result in answer.results:
+            result.check()
