@@ -20,13 +20,13 @@ from pyrqlite._database.mode import Mode
 from pyrqlite._database.session import (
     ConnectionState,
     Outcome,
-    Session,
     call_options,
     pending_writes,
 )
 from pyrqlite._engine.control import migrating
 from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
 from pyrqlite._engine.moves import on_one_cluster
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._lock_keeper import start_keeper
 from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
@@ -87,15 +87,17 @@ class BaseConnection(Generic[R]):
         # The mode while there is no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
-        self._session: Session | None = None  # for the repr in a report, if the next line fails
+        self._session: EngineSession | None = (
+            None  # for the repr in a report, if the next line fails
+        )
         self._session = self._new_session()
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
-    def _new_session(self) -> Session:
+    def _new_session(self) -> EngineSession:
         with fork_barrier():  # it may import a transport
             database = self._acquire()
         reference = weakref.ref(self)
-        return Session(
+        return EngineSession(
             database,
             database.cluster,
             self.options,
@@ -207,7 +209,7 @@ class BaseConnection(Generic[R]):
         cursor._set_result(outcome)
         return cursor.fetchall()
 
-    def _with_recovery(self, session: Session, flow: Flow[T]) -> Flow[T]:
+    def _with_recovery(self, session: EngineSession, flow: Flow[T]) -> Flow[T]:
         """Return `flow` with what comes before and after it.
 
         If a write was interrupted before, its outcome is found out first. The flow ends with the deadline.
@@ -242,7 +244,7 @@ class BaseConnection(Generic[R]):
             self._session.database.note_write(None)
 
     @property
-    def session(self) -> Session:
+    def session(self) -> EngineSession:
         """What the engine needs of this connection; ProgrammingError if it is closed.
 
         :meta private:
@@ -251,7 +253,7 @@ class BaseConnection(Generic[R]):
             raise ProgrammingError("Cannot operate on a closed database.")
         return self._session
 
-    def _detach(self) -> Session | None:
+    def _detach(self) -> EngineSession | None:
         """Close the connection, and return its session; None if it was closed before."""
         session, self._session = self._session, None
         if session is None:

@@ -20,6 +20,7 @@ from pyrqlite._database.locks import answer_challenges, release_locks
 from pyrqlite._database.mode import Mode
 from pyrqlite._database.session import ConnectionState, Session
 from pyrqlite._engine.moves import on_one_cluster
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._logs import logger
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Flow
@@ -50,7 +51,7 @@ def start_keeper(session: Session) -> None:
 def _keep(database: Database, options: Options) -> None:
     queue = database.locks
     options = replace(options, timeout=_TIMEOUT_SECONDS)
-    session = Session(database, database.cluster, options, ConnectionState(), Mode())
+    session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
     known: set[str] = set()
     awaited: set[str] = set()
     next_collection = 0.0

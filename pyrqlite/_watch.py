@@ -17,9 +17,10 @@ from pyrqlite._database import versions
 from pyrqlite._database.database import Database
 from pyrqlite._database.mode import Mode
 from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome, Session, send_statements
+from pyrqlite._database.session import CallOptions, Outcome, send_statements
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.moves import on_one_cluster
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
@@ -40,10 +41,10 @@ class WatchedQuery:
     """One watched query. `notify` is called, in another thread, when its result may have changed."""
 
     def __init__(
-        self, session: Session, options: CallOptions, notify: Callable[[], object]
+        self, session: EngineSession, options: CallOptions, notify: Callable[[], object]
     ) -> None:
         # It reads outside of the connection's transaction, at the leader or as late as the local file.
-        self.session = Session(
+        self.session = EngineSession(
             session.database, session.cluster, session.options, session.state, Mode(autocommit=True)
         )
         self.names: frozenset[str] = frozenset()
@@ -130,7 +131,7 @@ class _Poller:
             if not self._watches:
                 self._has_ended.set()
 
-    def watches_of(self, session: Session) -> list[WatchedQuery]:
+    def watches_of(self, session: EngineSession) -> list[WatchedQuery]:
         """Return the watches of one connection."""
         with self._lock:
             return [watch for watch in [*self._watches] if watch.session.state is session.state]
@@ -142,7 +143,7 @@ class _Poller:
                 self._thread = None
             return [*self._watches]
 
-    def _run(self, session: Session) -> None:
+    def _run(self, session: EngineSession) -> None:
         names: frozenset[str] = frozenset()
         version, ask_at = None, 0.0
         asking: threading.Thread | None = None
@@ -174,7 +175,7 @@ def _note(watches: Iterable[WatchedQuery], source: str, times: Mapping[str, int]
             watch.note(source, times)
 
 
-def _ask_node(session: Session, names: Iterable[str]) -> Mapping[str, int] | None:
+def _ask_node(session: EngineSession, names: Iterable[str]) -> Mapping[str, int] | None:
     """Return the times of these names on any node; None if none can tell.
 
     The local file has to reach them before it answers the queries again.
@@ -202,7 +203,7 @@ def _poller_of(database: Database) -> _Poller:
     return _pollers.setdefault(database, _Poller())
 
 
-def end_watches(session: Session) -> None:
+def end_watches(session: EngineSession) -> None:
     """End the watches of a connection that was closed, and wake those who wait for them."""
     poller = _pollers.get(session.database)
     for watch in () if poller is None else poller.watches_of(session):

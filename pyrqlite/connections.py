@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-    from pyrqlite._database.session import Session
+    from pyrqlite._engine.session import EngineSession
 
 
 class Connection(connection.Connection):
@@ -82,7 +82,7 @@ class Connection(connection.Connection):
         self.parse_colnames = self.detect_types & PARSE_COLNAMES
 
     @property
-    def session(self) -> Session:
+    def session(self) -> EngineSession:
         """The session; a new one after close(). An embedded server stays closed, since its data may be gone."""
         if self.closed and not self.options.is_embedded:
             with self._lock:

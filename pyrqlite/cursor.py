@@ -11,7 +11,7 @@ from pyrqlite._engine.stream import BATCH_ROWS, Batches
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._stream_base import BaseStream
-from pyrqlite._transaction.rowids import find_rowid
+from pyrqlite._transaction.write import find_rowid
 from pyrqlite.row import R
 
 if TYPE_CHECKING:
@@ -33,7 +33,8 @@ class Cursor(BaseCursor[R]):
         return self._connection
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
-        self._connection.run(find_rowid(self._connection.session, rowid))
+        session = self._connection.session
+        self._connection.run(find_rowid(session, session.transaction, rowid))
 
     def _wait_for_batch(self, batches: Batches) -> None:
         while batches.needs_page:

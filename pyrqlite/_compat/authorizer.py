@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.workspace import Copies, schema_of
-from pyrqlite._database.session import Session
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._sql import tree
@@ -61,7 +61,9 @@ class Checks:
 
             raise not_authorized()
 
-    def check(self, session: Session, statement: Statement, functions: Functions) -> Flow[bool]:
+    def check(
+        self, session: EngineSession, statement: Statement, functions: Functions
+    ) -> Flow[bool]:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
         if self.is_read_only:
             session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
@@ -78,7 +80,7 @@ class Checks:
         return is_hidden
 
     def _authorize(
-        self, session: Session, statement: Statement, functions: Functions
+        self, session: EngineSession, statement: Statement, functions: Functions
     ) -> Flow[bool]:
         answers, pragmas = set(), set()
 
@@ -116,7 +118,7 @@ class Checks:
         return sqlite3.SQLITE_IGNORE in answers
 
     def _check_quotes(
-        self, session: Session, statement: Statement, functions: Functions
+        self, session: EngineSession, statement: Statement, functions: Functions
     ) -> Flow[None]:
         with fork_barrier():
             import apsw

@@ -10,12 +10,11 @@ from typing import Any, NoReturn
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import Session
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._plan.overrides import operations_in
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import Error, SerializationError
 
@@ -55,7 +54,7 @@ class TotalChanges:
         self._is_read = False
         self._gap: object | None = None
 
-    def read(self, session: Session) -> int | PartialCount:
+    def read(self, session: EngineSession) -> int | PartialCount:
         """Return the count. After a gap, the connection counts from 0 again."""
         self._is_read = True
         if session.state.total_changes is None:
@@ -63,14 +62,14 @@ class TotalChanges:
         count = session.state.total_changes
         return count if self._gap is None else PartialCount(self._gap, count)
 
-    def hide_from(self, session: Session, sql: str) -> None:
+    def hide_from(self, session: EngineSession, sql: str) -> None:
         """Keep a count that has a gap from the SQL function `total_changes()`."""
         trees = () if self._gap is None else (parse(text).tree for text in split(sql))
         if any("total_changes" in operations_in(each) for each in trees):
             session.state.total_changes = None
 
     def counted(
-        self, session: Session, statement: Statement, run: Callable[[], Flow[object]]
+        self, session: EngineSession, statement: Statement, run: Callable[[], Flow[object]]
     ) -> Flow[None]:
         """Run a statement. Only a transaction counts the rows of triggers and foreign keys, so it may get one."""
         if not (yield from self._needs_transaction(session, statement)):
@@ -79,7 +78,7 @@ class TotalChanges:
         retries, before = Retries(conflict_retry()), replace(session.state)
         while (yield from retries.next()):
             try:
-                yield from Transaction.begin(session).commit_after(run())
+                yield from session.begin().commit_after(run())
                 return
             except SerializationError as error:
                 session.state = replace(before)
@@ -90,7 +89,7 @@ class TotalChanges:
                 yield from release_locks(session)
                 raise
 
-    def _needs_transaction(self, session: Session, statement: Statement) -> Flow[bool]:
+    def _needs_transaction(self, session: EngineSession, statement: Statement) -> Flow[bool]:
         is_alone = session.mode.autocommit and session.transaction is None
         if not (self._is_read and is_alone and statement.kind is StatementKind.WRITE):
             return False

@@ -14,8 +14,9 @@ from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.rewrite import add_value, arranged, rewrite, with_numbers
 from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._engine.execute import execute_with_state
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import apply_settings
 from pyrqlite._forks import fork_barrier
 from pyrqlite._plan.clauses import names_in
@@ -29,7 +30,6 @@ from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
 from pyrqlite._transaction.fetch import LARGEST_LIMITS
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
@@ -52,7 +52,9 @@ class Copies:
         self._idle: list[LocalCopy] = []
 
     @contextmanager
-    def take(self, session: Session, schema: Schema, functions: Functions) -> Iterator[LocalCopy]:
+    def take(
+        self, session: EngineSession, schema: Schema, functions: Functions
+    ) -> Iterator[LocalCopy]:
         """Return a block with a copy that has this schema and these functions."""
         with fork_barrier():
             from pyrqlite._compat.local_copy import LocalCopy  # it imports apsw
@@ -69,7 +71,7 @@ class Copies:
             self._idle = [copy]
 
 
-def schema_of(session: Session, *, is_confirmed: bool = False) -> Flow[Schema]:
+def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
     """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
     transaction = session.transaction
     if transaction is not None and transaction.is_open and transaction.log.changes_schema:
@@ -83,7 +85,9 @@ def schema_of(session: Session, *, is_confirmed: bool = False) -> Flow[Schema]:
     return schema
 
 
-def used_function(session: Session, statement: Statement, functions: Functions) -> Flow[str | None]:
+def used_function(
+    session: EngineSession, statement: Statement, functions: Functions
+) -> Flow[str | None]:
     """Return the name of a function or collation of the program that a statement may use; None if there is none."""
     if not functions.names or statement.kind not in _USE_FUNCTIONS:
         return None
@@ -132,7 +136,7 @@ class LocalRun:
 
     def __init__(
         self,
-        session: Session,
+        session: EngineSession,
         functions: Functions,
         copies: Copies,
         options: CallOptions,
@@ -273,7 +277,7 @@ class LocalRun:
         schema = yield from schema_of(session, is_confirmed=True)
         with self._copies.take(session, schema, self._functions) as copy:
             outcome = copy.compile(write)
-        Transaction.for_statement(session)
+        session.for_statement()
         for row in rows:
             if (yield from self._query(_first_row(with_numbers(write)), [*row])).rows:
                 raise NeedsServer("it changes rows")

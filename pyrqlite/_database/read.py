@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 from functools import partial
 from time import monotonic
 
 from pyrqlite._database import versions
 from pyrqlite._database.database import Database
-from pyrqlite._database.dry_run import DryRun
 from pyrqlite._database.local.read import options_after, read_local, refresh_local
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_statements
-from pyrqlite._plan.access import Access
+from pyrqlite._database.snapshot import ItemSender, Snapshot
 from pyrqlite._plan.packing.read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
@@ -25,48 +23,6 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, InternalError, ProgrammingError
-
-# Sends statements, and returns an answer with as many results.
-ItemSender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
-
-
-@dataclass(slots=True)
-class Snapshot:
-    """Statements that are run before a read, in the same snapshot, and their results. The first asks for the clock.
-
-    A local file may answer the query only if its `access` is given. Then `times` has the versions in the file.
-    `answered` has the statements of the read itself, each with its result.
-    """
-
-    items: Sequence[Item] = ()
-    access: Access | None = None
-    fetches: Sequence[Item] = ()  # those of `items` that bring a whole row for the workspace
-    results: Sequence[Result] = ()
-    times: Mapping[str, int] | None = None
-    answered: Sequence[tuple[Item, Result]] = ()
-
-    def send(self, send: ItemSender, items: Sequence[Item]) -> Flow[Sequence[Result]]:
-        """Send the statements of a read after its own, and return their results."""
-        self.answered = ()
-        results = (yield from send([*self.items, *items])).results
-        self.results, results = results[: len(self.items)], results[len(self.items) :]
-        self.answered = [*zip(items, results, strict=False)]
-        return results
-
-    def send_by_key(self, send: ItemSender, query: Item) -> Flow[Sequence[Result]]:
-        """Do the same for the clock and a query in the form `ByKey`, as one statement.
-
-        The server takes a quarter less time for it than for two in a transaction.
-        """
-        text, *values = [query] if isinstance(query, str) else query
-        self.answered = ()
-        [result] = (yield from send([[f"{versions.TIME} UNION ALL {text}", *values]])).results
-        if result.error is not None:  # an error needs a time too
-            return (yield from self.send(send, [query]))
-        time = result.values.pop(0)
-        self.results = [Result([], [], [time + result.values[0]], None, 0, None)]
-        self.answered = [(query, result)]
-        return [result]
 
 
 def read(

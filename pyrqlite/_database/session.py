@@ -33,11 +33,7 @@ from pyrqlite.errors import InterfaceError, InternalError, OperationalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
 if TYPE_CHECKING:
-    from weakref import ref
-
     from pyrqlite._cluster.names import Names
-    from pyrqlite._engine.stream import Batches
-    from pyrqlite._transaction.transaction import Transaction
 
 DEFAULT: Any = object()
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
@@ -143,8 +139,6 @@ class Session:
     has_sqlite3_interface: bool = False
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
     has_text_factory: bool = False
-    # None between transactions.
-    transaction: Transaction | None = None
     # How many pipeline blocks are open.
     pipelines: int = 0
     # One of them is a `migration` block.
@@ -161,8 +155,6 @@ class Session:
     interrupted_writes: list[PendingWrite] = field(default_factory=list)
     # The addresses of the cluster that the last call has used, if its name is followed.
     names: Names | None = None
-    # The streams that read in pages.
-    streams: set[ref[Batches]] = field(default_factory=set)
 
     @property
     def is_pipelined(self) -> bool:

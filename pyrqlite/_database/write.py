@@ -29,7 +29,6 @@ from pyrqlite._database.send_write import (
     send_write,
 )
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_repeatable
-from pyrqlite._engine.settings import refuse_other_effect
 from pyrqlite._plan.access import (
     DEFINITION,
     UNKNOWN,
@@ -41,6 +40,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA, Region
+from pyrqlite._plan.settings import refuse_other_effect
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql.schema import Schema

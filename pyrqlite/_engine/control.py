@@ -7,7 +7,8 @@ from contextlib import contextmanager
 
 from pyrqlite._database.lock_queue import WHOLE_DATABASE
 from pyrqlite._database.locks import release_locks
-from pyrqlite._database.session import Outcome, Session
+from pyrqlite._database.session import Outcome
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.transaction import Transaction
@@ -19,14 +20,14 @@ from pyrqlite.errors import (
 )
 
 
-def control(session: Session, statement: Statement) -> Flow[Outcome]:
+def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
     """Run a statement of transaction control."""
     if session.mode.like_sqlite3:
-        Transaction.for_statement(session, writes=False)  # it ends one that was postponed
+        session.for_statement(writes=False)  # it ends one that was postponed
     is_active = session.transaction is not None or session.mode.is_always_open
     match statement.tree:
         case tree.Begin(behavior="DEFERRED"):
-            Transaction.begin(session)
+            session.begin()
         case tree.Begin():
             yield from _begin_immediate(session)
         case tree.Commit() if not is_active:
@@ -50,8 +51,8 @@ def control(session: Session, statement: Statement) -> Flow[Outcome]:
     return Outcome()
 
 
-def _begin_immediate(session: Session) -> Flow[None]:
-    transaction = Transaction.begin(session)
+def _begin_immediate(session: EngineSession) -> Flow[None]:
+    transaction = session.begin()
     try:
         yield from transaction.lock.acquire(frozenset({WHOLE_DATABASE}))
     except BaseException:
@@ -59,30 +60,30 @@ def _begin_immediate(session: Session) -> Flow[None]:
         raise
 
 
-def commit_open(session: Session) -> Flow[None]:
+def commit_open(session: EngineSession) -> Flow[None]:
     """Commit the open transaction, if there is one."""
     if session.transaction is not None:
         yield from session.transaction.commit()
 
 
-def rollback(session: Session) -> None:
+def rollback(session: EngineSession) -> None:
     """Roll back the open transaction, if there is one."""
     if session.transaction is not None:
         session.transaction.rollback()
 
 
-def open_block(session: Session) -> str | None:
+def open_block(session: EngineSession) -> str | None:
     """Begin a transaction and return None; or, if one is open, set a savepoint and return its name."""
     transaction = session.transaction
     if transaction is None or not transaction.is_open:
-        Transaction.begin(session, is_block=True)
+        session.begin(is_block=True)
         return None
     name = f"_pyrqlite_{len(transaction.log.savepoints)}"
     _savepoint(session, name)
     return name
 
 
-def close_block(session: Session, name: str | None) -> Flow[None]:
+def close_block(session: EngineSession, name: str | None) -> Flow[None]:
     """End a block: commit its transaction, or release its savepoint."""
     if name is None:
         try:
@@ -94,7 +95,7 @@ def close_block(session: Session, name: str | None) -> Flow[None]:
         yield from _owner_of(session, name).release(name)
 
 
-def abandon_block(session: Session, name: str | None) -> None:
+def abandon_block(session: EngineSession, name: str | None) -> None:
     """End a block after an error: undo what it has done."""
     transaction = session.transaction
     if name is None:
@@ -104,18 +105,18 @@ def abandon_block(session: Session, name: str | None) -> None:
         transaction.log.release(name)
 
 
-def lock_name(session: Session, name: str) -> Flow[None]:
+def lock_name(session: EngineSession, name: str) -> Flow[None]:
     """Wait for a lock of this name in the open transaction, or in a new one."""
-    transaction = Transaction.for_statement(session)
+    transaction = session.for_statement()
     if transaction is None:
         raise ProgrammingError("a lock ends with its transaction: begin one first")
     yield from transaction.lock_name(name)
 
 
 @contextmanager
-def pipelining(session: Session) -> Iterator[None]:
+def pipelining(session: EngineSession) -> Iterator[None]:
     """Return a context in which writes are only noted, not sent."""
-    if Transaction.for_statement(session) is None:
+    if session.for_statement() is None:
         raise ProgrammingError("a pipeline is a part of a transaction: begin one first")
     session.pipelines += 1
     try:
@@ -125,7 +126,7 @@ def pipelining(session: Session) -> Iterator[None]:
 
 
 @contextmanager
-def migrating(session: Session, *, checks_keys: bool) -> Iterator[None]:
+def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
     """Return a pipeline in which tables can be rebuilt."""
     was_open = session.transaction is not None and session.transaction.is_open
     with pipelining(session):
@@ -143,17 +144,17 @@ def migrating(session: Session, *, checks_keys: bool) -> Iterator[None]:
         transaction.postpone()
 
 
-def _savepoint(session: Session, name: str) -> None:
+def _savepoint(session: EngineSession, name: str) -> None:
     """Set a savepoint. Outside of a transaction it begins one, as in SQLite."""
-    Transaction.drop_refused(session)
-    transaction = session.transaction or Transaction.begin(
-        session, ends_with_release=not session.mode.is_always_open
+    session.drop_refused()
+    transaction = session.transaction or session.begin(
+        ends_with_release=not session.mode.is_always_open
     )
     transaction.check_usable()
     transaction.savepoint(name)
 
 
-def _owner_of(session: Session, savepoint: str) -> Transaction:
+def _owner_of(session: EngineSession, savepoint: str) -> Transaction:
     if session.transaction is None:
         raise InvalidStatementError(f"no such savepoint: {savepoint}")
     return session.transaction

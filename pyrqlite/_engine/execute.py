@@ -20,9 +20,10 @@ from pyrqlite._database.prepare import (
 )
 from pyrqlite._database.read import read, read_plain
 from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import KeysOffError, change_database, write
 from pyrqlite._engine.control import control
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import (
     accept_setting,
     answer_setting,
@@ -39,10 +40,10 @@ from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._transaction.foreign_keys import needs_keys_off
-from pyrqlite._transaction.rowids import find_rowid
 from pyrqlite._transaction.run import execute_in
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transaction.violations import resolve_violation
+from pyrqlite._transaction.write import find_rowid
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     OperationalError,
@@ -58,7 +59,7 @@ _RETURNING_ATTEMPTS = 3
 
 
 def execute(
-    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement."""
     if database_name.needs_check(session):
@@ -67,20 +68,20 @@ def execute(
 
 
 def _execute_after_check(
-    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     yield from database_name.check(session)
     return (yield from _execute(session, sql, parameters, options))
 
 
 def _execute(
-    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     in_transaction = session.transaction is not None or session.mode.is_always_open
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
-    transaction = Transaction.for_statement(session, writes=False) if in_transaction else None
+    transaction = session.for_statement(writes=False) if in_transaction else None
     if transaction is not None:
         return execute_in(
             session, transaction, statement, [adapt_row(statement, parameters)], options
@@ -90,7 +91,7 @@ def _execute(
 
 
 def execute_many(
-    session: Session, sql: str, parameters: Iterable[Parameters], options: CallOptions
+    session: EngineSession, sql: str, parameters: Iterable[Parameters], options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement for each set of parameters, all or nothing. As in `sqlite3`, only its count is shown."""
     statement = parse(sql)
@@ -102,7 +103,7 @@ def execute_many(
 
 
 def execute_with_state(
-    session: Session, statement: Statement, rows: Rows, options: CallOptions
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks."""
     state, schema = session.state, session.database.schema_cache.schema
@@ -113,7 +114,7 @@ def execute_with_state(
         yield from current_schema(session)
         schema = _known_schema(session)
     if state.pending_rowid is not None and reads_rowid(plan(statement, schema).calls):
-        yield from find_rowid(session, state.pending_rowid)
+        yield from find_rowid(session, session.transaction, state.pending_rowid)
     is_counted = statement.kind is StatementKind.WRITE and bool(rows)
     try:
         outcome = yield from _dispatch(session, statement, rows, options)
@@ -130,7 +131,7 @@ def execute_with_state(
     return outcome
 
 
-def _known_schema(session: Session) -> Schema | None:
+def _known_schema(session: EngineSession) -> Schema | None:
     transaction = session.transaction
     if transaction is not None and transaction.log.changes_schema:
         return transaction.schema
@@ -138,13 +139,13 @@ def _known_schema(session: Session) -> Schema | None:
 
 
 def _dispatch(
-    session: Session, statement: Statement, rows: Rows, options: CallOptions
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Pass a statement to the module for its kind."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         return (yield from control(session, statement))
-    Transaction.drop_refused(session)
+    session.drop_refused()
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
         return (yield from answer_setting(session, statement, options))
     refuse(statement)
@@ -159,11 +160,11 @@ def _dispatch(
     was_open = session.transaction is not None and session.transaction.is_open
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
     begins = writes and not (session.mode.like_sqlite3 and begins_with_common_tables(statement))
-    transaction = Transaction.for_statement(session, writes=begins)
+    transaction = session.for_statement(writes=begins)
     if transaction is not None:
         flow = execute_in(session, transaction, statement, rows, options)
         return (yield from (flow if was_open else _execute_first(session, transaction, flow)))
-    if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, [statement])):
+    if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
         options = options.replace(has_keys_off=True)
     if session.options.exactly_once and statement.has_returning and not options.queue:
         # Other writers can defeat any transaction, but not a statement that is sent as it is.
@@ -188,14 +189,16 @@ def _dispatch(
     return (yield from _execute_other(session, prepared, options))
 
 
-def _is_in_sqlite_transaction(session: Session) -> bool:
+def _is_in_sqlite_transaction(session: EngineSession) -> bool:
     """Return whether `sqlite3` would be in a transaction now. There, reads alone begin none."""
     if session.has_sqlite3_interface and session.mode.is_always_open:
         return True  # `autocommit=False`
     return session.transaction is not None and not session.transaction.has_only_read
 
 
-def _execute_other(session: Session, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
+def _execute_other(
+    session: EngineSession, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
     """Run DDL, a PRAGMA, an EXPLAIN or maintenance outside of transactions."""
     statement, kind = prepared.original, prepared.original.kind
     if kind is StatementKind.EMPTY:
@@ -218,7 +221,7 @@ def _execute_other(session: Session, prepared: Prepared, options: CallOptions) -
 
 
 def _execute_first(
-    session: Session, transaction: Transaction, flow: Flow[Outcome]
+    session: EngineSession, transaction: Transaction, flow: Flow[Outcome]
 ) -> Flow[Outcome]:
     """Run the statement that opens a transaction. As in `sqlite3`, some errors leave none open.
 
@@ -235,7 +238,7 @@ def _execute_first(
 
 
 def _write_in_transaction(
-    session: Session,
+    session: EngineSession,
     statement: Statement,
     rows: Rows,
     options: CallOptions,

@@ -5,14 +5,15 @@ from __future__ import annotations
 from typing import TypeVar
 
 from pyrqlite._database.send_write import IdempotentWrite
-from pyrqlite._database.session import Session, pending_writes
+from pyrqlite._database.session import pending_writes
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OutcomeUnknownError
 
 T = TypeVar("T")
 
 
-def resolve_interrupted_writes(session: Session, flow: Flow[T]) -> Flow[T]:
+def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Find out whether interrupted writes were applied, then run `flow`.
 
     Raises OutcomeUnknownError instead of running `flow` if one was applied, or if that cannot be found out. It is

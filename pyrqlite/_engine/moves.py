@@ -7,6 +7,7 @@ from typing import TypeVar
 from pyrqlite._cluster.names import ClusterMovedError
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.session import PendingWrite, Session
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._transaction.transaction import Status
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
@@ -14,7 +15,7 @@ from pyrqlite.errors import OperationalError
 T = TypeVar("T")
 
 
-def on_one_cluster(session: Session, flow: Flow[T]) -> Flow[T]:
+def on_one_cluster(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Return `flow` so that it reaches only the cluster that the name leads to when it begins."""
     return flow if session.cluster.names is None else _follow(session, flow)
 
@@ -25,7 +26,7 @@ def release_own_locks(session: Session) -> Flow[None]:
     return flow if names is None else names.pinned(flow)
 
 
-def _follow(session: Session, flow: Flow[T]) -> Flow[T]:
+def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     cluster = session.cluster
     assert cluster.names is not None
     yield from cluster.names.check_if_due(session.options.deadline)
@@ -37,7 +38,7 @@ def _follow(session: Session, flow: Flow[T]) -> Flow[T]:
     return (yield from names.pinned(flow))
 
 
-def _leave(session: Session) -> None:
+def _leave(session: EngineSession) -> None:
     """End what the connection has begun on the old cluster."""
     transaction = session.transaction
     if (

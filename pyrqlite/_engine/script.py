@@ -16,16 +16,15 @@ from pyrqlite._database.schema import (
     schema_after,
 )
 from pyrqlite._database.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
-from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import change_database, send_with_versions
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.script_state import ScriptState
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import (
     accept_setting,
     apply_settings,
-    depends_on_settings,
-    refuse_other_effect,
 )
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.clauses import names_in
@@ -35,6 +34,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
+from pyrqlite._plan.settings import depends_on_settings, refuse_other_effect
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
@@ -44,7 +44,6 @@ from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, r
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._transaction.foreign_keys import needs_keys_off
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transaction.violations import classify_script_error
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
@@ -58,20 +57,22 @@ from pyrqlite.errors import (
 _ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
 
 
-def execute_script(session: Session, script: str, options: CallOptions) -> Flow[Outcome]:
+def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[Outcome]:
     """Run the statements of a script, all or nothing. BEGIN and COMMIT in it have no effect.
 
     An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
     transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
     before it and what comes after it are applied separately. So are the parts with foreign keys off and on.
     """
-    Transaction.drop_refused(session)
+    session.drop_refused()
     yield from commit_open(session)
     yield from _run(session, [parse(text) for text in split(script)], options)
     return Outcome()
 
 
-def _run(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[None]:
+def _run(
+    session: EngineSession, statements: Sequence[Statement], options: CallOptions
+) -> Flow[None]:
     begin = _open_begin(statements)
     closed = statements[:begin]
     _check_allowed(statements[: begin + 1])
@@ -100,7 +101,9 @@ def _open_begin(statements: Sequence[Statement]) -> int:
     return begin
 
 
-def _apply(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[None]:
+def _apply(
+    session: EngineSession, statements: Sequence[Statement], options: CallOptions
+) -> Flow[None]:
     """Take the settings among these statements, and send the others."""
     kept: list[Statement] = []
     settings: list[Set[str]] = []  # that hold for each of them
@@ -128,20 +131,23 @@ def _apply(session: Session, statements: Sequence[Statement], options: CallOptio
         yield from _send(session, kept, settings, options)
 
 
-def _switches_keys(session: Session, earlier: Sequence[Statement], value: str) -> Flow[bool]:
+def _switches_keys(session: EngineSession, earlier: Sequence[Statement], value: str) -> Flow[bool]:
     """Return whether PRAGMA foreign_keys with this value changes what holds for the earlier statements."""
     schema = yield from current_schema(session)
     if schema is not None and not schema.enforces_foreign_keys:
         return False
     if session.state.foreign_keys is False:
         return value != "0"
-    return (yield from needs_keys_off(session, earlier)) != (value == "0")
+    return (yield from needs_keys_off(session, session.transaction, earlier)) != (value == "0")
 
 
 def _send(
-    session: Session, kept: Sequence[Statement], settings: Sequence[Set[str]], options: CallOptions
+    session: EngineSession,
+    kept: Sequence[Statement],
+    settings: Sequence[Set[str]],
+    options: CallOptions,
 ) -> Flow[Outcome]:
-    has_keys_off = yield from needs_keys_off(session, kept)
+    has_keys_off = yield from needs_keys_off(session, session.transaction, kept)
     options = replace(options, queue=False, wait=False, has_keys_off=has_keys_off)
     if has_keys_off and session.state.foreign_keys is None and not session.mode.like_sqlite3:
         # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
@@ -157,7 +163,7 @@ def _send(
         raise
 
 
-def _vacuum(session: Session, statement: Statement, options: CallOptions) -> Flow[None]:
+def _vacuum(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[None]:
     refuse(statement)
     prepared = prepare(session, plan(statement, None), [()], options)
     yield from in_turn(session, change_database(session, prepared, options))
@@ -181,7 +187,7 @@ def _check_allowed(statements: Sequence[Statement]) -> None:
 
 
 def write_script(
-    session: Session,
+    session: EngineSession,
     statements: Sequence[Statement],
     options: CallOptions,
     settings: Sequence[Set[str]] = (),
@@ -203,7 +209,7 @@ def write_script(
 
 
 def _attempt(
-    session: Session,
+    session: EngineSession,
     statements: Sequence[Statement],
     settings: Sequence[Set[str]],
     options: CallOptions,

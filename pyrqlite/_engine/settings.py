@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Set
 from functools import partial
-from operator import call
 from time import monotonic
 
 from pyrqlite._database.read import read_plain, send_read
 from pyrqlite._database.schema import current_schema, schema_at_node
-from pyrqlite._database.session import CallOptions, Outcome, Session, lock_timeout
+from pyrqlite._database.session import CallOptions, Outcome, lock_timeout
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.settings import (
-    ddl_may_run_like,
-    definition_with_like,
+    depends_on_settings,
     may_read_view,
-    recursive_trigger,
+    refuse_other_effect,
 )
 from pyrqlite._sql import tree
 from pyrqlite._sql.like import with_case_sensitive_like
@@ -35,7 +33,9 @@ from pyrqlite._transport.io import Flow
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
 
-def accept_setting(session: Session, statement: Statement, options: CallOptions) -> Flow[bool]:
+def accept_setting(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[bool]:
     """Return whether the server need not see this PRAGMA.
 
     It only tunes, or sets a value that holds already, or the driver takes care of it from now on.
@@ -60,7 +60,7 @@ def accept_setting(session: Session, statement: Statement, options: CallOptions)
     return (yield from _holds(session, statement, options))
 
 
-def _holds(session: Session, statement: Statement, options: CallOptions) -> Flow[bool]:
+def _holds(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[bool]:
     """Return whether the server has the value that a PRAGMA sets."""
     found = yield from _read_setting(session, statement, options)
     return [str(cell).lower() for row in found.rows for cell in row] == [
@@ -68,7 +68,9 @@ def _holds(session: Session, statement: Statement, options: CallOptions) -> Flow
     ]
 
 
-def _set_foreign_keys(session: Session, statement: Statement, options: CallOptions) -> Flow[bool]:
+def _set_foreign_keys(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[bool]:
     """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
     state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
     is_inside = (session.has_sqlite3_interface and session.mode.is_always_open) or (
@@ -84,7 +86,7 @@ def _set_foreign_keys(session: Session, statement: Statement, options: CallOptio
     return True
 
 
-def configure_foreign_keys(session: Session, is_on: bool, options: CallOptions) -> Flow[None]:
+def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOptions) -> Flow[None]:
     """Turn foreign keys on or off. Unlike the PRAGMA, this also works in a transaction, before its first write.
 
     Raises NotSupportedError after that write, or if the server has no -fk.
@@ -102,7 +104,9 @@ def configure_foreign_keys(session: Session, is_on: bool, options: CallOptions) 
     session.state.foreign_keys = is_on
 
 
-def answer_setting(session: Session, statement: Statement, options: CallOptions) -> Flow[Outcome]:
+def answer_setting(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[Outcome]:
     """Return what SQLite answers to a PRAGMA that was accepted: some return the value that holds."""
     if pragma_name(statement) == "busy_timeout":
         return Outcome([("timeout", "")], [(round((lock_timeout(session) or 0) * 1000),)])
@@ -119,12 +123,14 @@ def answer_setting(session: Session, statement: Statement, options: CallOptions)
     return (yield from _read_setting(session, statement, options))
 
 
-def _read_setting(session: Session, statement: Statement, options: CallOptions) -> Flow[Outcome]:
+def _read_setting(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[Outcome]:
     current = parse(f"PRAGMA {pragma_name(statement)}")
     return (yield from read_plain(session, Query(current, current, ()), options))
 
 
-def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
+def apply_settings(session: EngineSession, statement: Statement) -> Flow[Statement]:
     """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
     settings = session.state.settings
     if "case_sensitive_like" in settings:
@@ -145,7 +151,7 @@ def apply_settings(session: Session, statement: Statement) -> Flow[Statement]:
     return statement
 
 
-def _refuse_repointing(session: Session, table: tree.Name) -> Flow[None]:
+def _refuse_repointing(session: EngineSession, table: tree.Name) -> Flow[None]:
     """Raise NotSupportedError for renaming a table that others refer to: the server would change them too."""
     schema = yield from current_schema(session)
     if schema is not None and (other := next(schema.referring_to(table.folded), None)):
@@ -155,16 +161,9 @@ def _refuse_repointing(session: Session, table: tree.Name) -> Flow[None]:
         )
 
 
-def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
-    """Return whether these settings may change what the schema's objects do for a statement."""
-    if statement.kind is StatementKind.WRITE:
-        return "recursive_triggers" in settings or "case_sensitive_like" in settings
-    return "case_sensitive_like" in settings and (
-        statement.kind is StatementKind.READ or ddl_may_run_like(statement.tree)
-    )
-
-
-def check_settings(session: Session, statement: Statement, options: CallOptions) -> Flow[None]:
+def check_settings(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[None]:
     """Do as `refuse_other_effect`, with the settings and the schema of a connection."""
     settings = session.state.settings
     if depends_on_settings(statement, settings):
@@ -172,7 +171,9 @@ def check_settings(session: Session, statement: Statement, options: CallOptions)
         refuse_other_effect(statement, schema, settings)
 
 
-def _schema_of(session: Session, statement: Statement, options: CallOptions) -> Flow[Schema | None]:
+def _schema_of(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[Schema | None]:
     """Return the schema that a statement will meet.
 
     Only a write asserts its schema. Another statement may read a view that a client has just made or changed.
@@ -194,22 +195,3 @@ def _schema_of(session: Session, statement: Statement, options: CallOptions) -> 
     if may_read_view(statement.tree, schema):
         cache.doubt()
     return (yield from current_schema(session))
-
-
-def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
-    """Raise NotSupportedError if a setting would change what a trigger, view or constraint does for a statement."""
-    if schema is None or not depends_on_settings(statement, settings):
-        return
-    recurses, minds_case = "recursive_triggers" in settings, "case_sensitive_like" in settings
-    find: Callable[..., str | None] = schema.keep if statement.recurs else call
-    if recurses and (name := find(recursive_trigger, statement, schema)):
-        raise NotSupportedError(
-            f"the server has no recursive triggers, so it would not run {name} for each row: use INSERT ... ON "
-            "CONFLICT DO UPDATE in place of REPLACE, WITH RECURSIVE in place of a trigger that fires itself, or "
-            "PRAGMA recursive_triggers = OFF"
-        )
-    if minds_case and (name := find(definition_with_like, statement, schema)):
-        raise NotSupportedError(
-            f"the server has no case_sensitive_like, so the LIKE in {name} would ignore case: use GLOB there, or "
-            "PRAGMA case_sensitive_like = OFF"
-        )

@@ -19,8 +19,9 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database.prepare import adapt_row
 from pyrqlite._database.read import read, send_read
 from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome, Session, send_statements
+from pyrqlite._database.session import CallOptions, Outcome, send_statements
 from pyrqlite._engine.execute import execute, execute_with_state
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import apply_settings
 from pyrqlite._forks import cached_property, with_lock
 from pyrqlite._plan.access import Access
@@ -33,7 +34,6 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transaction.run import execute_in
 from pyrqlite._transaction.steps import Step
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow, TransportError
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 from pyrqlite.types import Value
@@ -50,7 +50,7 @@ _RANKS: dict[type, int] = {int: 1, float: 1, str: 2, bytes: 3}
 
 
 def open_stream(
-    session: Session, sql: str, parameters: Parameters | None, options: CallOptions
+    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[tuple[Outcome, Batches]]:
     """Run one statement. Return its outcome without rows, and the rows."""
     statement = parse(sql)
@@ -70,7 +70,7 @@ def open_stream(
     return shown, Batches(options.batch_rows, outcome.rows)
 
 
-def read_ahead(session: Session, sql: str | None) -> Flow[None]:
+def read_ahead(session: EngineSession, sql: str | None) -> Flow[None]:
     """Read the rest of each stream that a statement may change; None stands for a script.
 
     Else a loop could meet the rows that it has inserted, and in a transaction each page would need a dry run.
@@ -230,13 +230,13 @@ def _row_bytes(rows: Sequence[tuple[Any, ...]]) -> int:
 
 
 def _pager(
-    session: Session, statement: Statement, values: Sequence[Value], options: CallOptions
+    session: EngineSession, statement: Statement, values: Sequence[Value], options: CallOptions
 ) -> Flow[_Pager | None]:
     """Return what reads a query in pages; None if it has to be one read."""
     # A key that is not UTF-8 could not be sent back.
     if not statement.is_stateless or options.queue or session.has_text_factory:
         return None
-    transaction = Transaction.for_statement(session, writes=False)
+    transaction = session.for_statement(writes=False)
     # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.
     if transaction is not None and session.has_conflicted:
         return None
@@ -256,7 +256,7 @@ def _pager(
     return _Pager(session, pages, access, options) if pages.is_confirmed(answer.results) else None
 
 
-def _schema(session: Session, options: CallOptions) -> Flow[Schema | None]:
+def _schema(session: EngineSession, options: CallOptions) -> Flow[Schema | None]:
     if options.read_kind.led:
         return (yield from current_schema(session))
     cache = session.database.schema_cache
@@ -274,7 +274,7 @@ class _Pager:
     """Reads one page after another. While the transaction of the first is open, they are its reads."""
 
     def __init__(
-        self, session: Session, pages: Pages, access: Access, options: CallOptions
+        self, session: EngineSession, pages: Pages, access: Access, options: CallOptions
     ) -> None:
         self.session, self._pages, self._options = session, pages, options
         self.access = access

@@ -21,9 +21,13 @@ from pyrqlite._plan.covers import Layout, NeedsServer, Row
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
-from pyrqlite._plan.sandbox_writes import check_resolutions, check_write, resolutions_of
+from pyrqlite._plan.sandbox_writes import (
+    check_resolutions,
+    check_write,
+    is_search_index,
+    resolutions_of,
+)
 from pyrqlite._plan.scans import Scan, Scans
-from pyrqlite._sandbox.hooks import is_search_index
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table

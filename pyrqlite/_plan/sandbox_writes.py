@@ -12,6 +12,17 @@ from pyrqlite._sql.schema import ROWID_NAMES, Table, affinity_of
 # After such an error, more or less than the statement is undone.
 PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
 
+_SEARCH_MODULES = ("fts3", "fts4", "fts5")
+
+
+def is_search_index(table: Table | None) -> bool:
+    """Return whether this is a table for full-text search."""
+    definition = table and table.definition
+    return (
+        isinstance(definition, tree.CreateVirtualTable)
+        and definition.module.folded in _SEARCH_MODULES
+    )
+
 
 def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
     """Raise NeedsServer if a write cannot run in the workspace."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
+from operator import call
 
 from pyrqlite._plan.cascades import (
     Change,
@@ -19,6 +20,35 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like import depends_on_case
 from pyrqlite._sql.schema import Schema, Table, Trigger, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.errors import NotSupportedError
+
+
+def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
+    """Return whether these settings may change what the schema's objects do for a statement."""
+    if statement.kind is StatementKind.WRITE:
+        return "recursive_triggers" in settings or "case_sensitive_like" in settings
+    return "case_sensitive_like" in settings and (
+        statement.kind is StatementKind.READ or ddl_may_run_like(statement.tree)
+    )
+
+
+def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
+    """Raise NotSupportedError if a setting would change what a trigger, view or constraint does for a statement."""
+    if schema is None or not depends_on_settings(statement, settings):
+        return
+    recurses, minds_case = "recursive_triggers" in settings, "case_sensitive_like" in settings
+    find: Callable[..., str | None] = schema.keep if statement.recurs else call
+    if recurses and (name := find(recursive_trigger, statement, schema)):
+        raise NotSupportedError(
+            f"the server has no recursive triggers, so it would not run {name} for each row: use INSERT ... ON "
+            "CONFLICT DO UPDATE in place of REPLACE, WITH RECURSIVE in place of a trigger that fires itself, or "
+            "PRAGMA recursive_triggers = OFF"
+        )
+    if minds_case and (name := find(definition_with_like, statement, schema)):
+        raise NotSupportedError(
+            f"the server has no case_sensitive_like, so the LIKE in {name} would ignore case: use GLOB there, or "
+            "PRAGMA case_sensitive_like = OFF"
+        )
 
 
 def recursive_trigger(statement: Statement, schema: Schema) -> str | None:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.clauses import Operand
 from pyrqlite._plan.covers import Layout, NeedsServer
-from pyrqlite._plan.sandbox_writes import PARTIAL_RESOLUTIONS, check_write
+from pyrqlite._plan.sandbox_writes import PARTIAL_RESOLUTIONS, check_write, is_search_index
 from pyrqlite._plan.scans import Scan, Scans, compare_alike
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
@@ -30,8 +30,6 @@ NEW_ROWID = f"{INTERNAL_PREFIX}new_rowid"  # (table, rowid)
 MAY_REPLACE = f"{INTERNAL_PREFIX}may_replace"  # ()
 # An implicit rowid from here on is of a new row. So it comes last, and no fetched row has it.
 FIRST_NEW_ROWID = 1 << 62
-
-_SEARCH_MODULES = ("fts3", "fts4", "fts5")
 
 
 class Hook(NamedTuple):
@@ -224,15 +222,6 @@ def can_make_keys(layout: Layout, *, is_new: bool) -> bool:
         layout.keys[0][0] in table.depends_on(each) for each in table.unique_indexes
     )
     return is_new or not (table.autoincrement or writes_before or has_other_keys)
-
-
-def is_search_index(table: Table | None) -> bool:
-    """Return whether this is a table for full-text search."""
-    definition = table and table.definition
-    return (
-        isinstance(definition, tree.CreateVirtualTable)
-        and definition.module.folded in _SEARCH_MODULES
-    )
 
 
 def _refusal(reason: str) -> str:

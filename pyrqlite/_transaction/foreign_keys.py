@@ -25,12 +25,14 @@ from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError
 
 
-def needs_keys_off(session: Session, statements: Sequence[Statement]) -> Flow[bool]:
+def needs_keys_off(
+    session: Session, transaction: Transaction | None, statements: Sequence[Statement]
+) -> Flow[bool]:
     """Return whether the server has to turn foreign keys off for these writes.
 
     Programs that came from `sqlite3` drop and rebuild tables without a PRAGMA. Its dumps have none either.
     """
-    wanted, transaction = session.state.foreign_keys, session.transaction
+    wanted = session.state.foreign_keys
     if wanted is False:
         if not any(map(_may_change_rows, statements)):
             return False
@@ -81,7 +83,7 @@ def turn_keys_off(
         if session.has_sqlite3_interface:  # they were off for all earlier writes too
             log.turn_keys_off()
             return
-    elif not (yield from needs_keys_off(session, [statement])):
+    elif not (yield from needs_keys_off(session, transaction, [statement])):
         return
     schemas = [] if log.schema.base is None else [log.schema.base]
     if log.changes_schema:

@@ -15,9 +15,10 @@ from pyrqlite._database import versions
 from pyrqlite._database.dry_run import DryRun
 from pyrqlite._database.mode import Isolation
 from pyrqlite._database.prepare import Prepared
-from pyrqlite._database.read import Snapshot, decode, read, read_plain, read_rows, send_read
+from pyrqlite._database.read import decode, read, read_plain, read_rows, send_read
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, access_of_key_check
 from pyrqlite._plan.covers import Cover, NeedsServer, Row
 from pyrqlite._plan.packing.read import SpooledRows, check_texts, unpack_spooled

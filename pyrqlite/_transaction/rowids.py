@@ -9,46 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import islice
 
-from pyrqlite._database.outcome import PendingRowid
-from pyrqlite._database.request import SqlRequest
-from pyrqlite._database.session import Session
-from pyrqlite._plan.counts import NO_ROWID, set_rowid
+from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._protocol.messages import Result
-from pyrqlite._transaction.digest import Told
-from pyrqlite._transaction.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
-from pyrqlite._transport.io import Flow
-
-
-def find_rowid(session: Session, pending: PendingRowid) -> Flow[None]:
-    """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
-    transaction = session.transaction
-    if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
-        return
-    log = transaction.log
-    place = next((n for n, each in enumerate(log.writes) if each.rowid is pending), None)
-    if place is None:
-        return
-    transaction.check_usable()
-    write = log.writes[place]
-    if write.is_deferred:
-        log.deferred.end()
-    request = SqlRequest()
-    request.extend([BEGIN_UNDONE, *set_rowid()])
-    own = request.extend(write.items)
-    request.extend([*END_UNDONE, "SELECT last_insert_rowid()"])
-    found = yield from transaction.run_after_writes(request.items, log.writes[:place])
-    for result in found.results[own]:
-        if result.error is not None:
-            yield from transaction.abort(error := write.failure(result.error))
-            raise error
-    told = _last_row(found.results)
-    step = Step(write.statement, write.access, request.items, _last_row, told, found.time, True)
-    write.rowid_step = step
-    log.add_result(step, is_wide=True)
-    if transaction.shows_one_state():
-        yield from transaction.abort_on_conflict(transaction.check_consistent())
-    [(rowid,)] = told
-    pending.resolve(None if rowid == NO_ROWID else rowid)
+from pyrqlite._transaction.steps import Write
 
 
 def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
@@ -66,10 +29,6 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
             if earlier and earlier.appended_table == table and earlier.value is not None:
                 pending.resolve(earlier.value + count)
             return
-
-
-def _last_row(results: Sequence[Result]) -> Told:
-    return [tuple(results[-1].check().values[0])]
 
 
 def needs_reset(writes: Sequence[Write]) -> bool:

@@ -67,13 +67,16 @@ class Status(enum.Enum):
 
 
 class Transaction:
-    """One transaction of a session. Only this class sets its fields and `session.transaction`.
-
-    `begin` and `for_statement` make it that of the session. The constructor alone makes one for the driver's use.
-    """
+    """One transaction of a session. Only this class sets its fields."""
 
     def __init__(
-        self, session: Session, isolation: Isolation, *, is_explicit: bool = False
+        self,
+        session: Session,
+        isolation: Isolation,
+        *,
+        is_explicit: bool = False,
+        ends_with_release: bool = False,
+        is_block: bool = False,
     ) -> None:
         self._session = session
         self._status = Status.ACTIVE
@@ -97,9 +100,9 @@ class Transaction:
         # From its first `migration` block on.
         self.migration: Migration | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
-        self._ends_with_release = False
+        self._ends_with_release = ends_with_release
         # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
-        self._is_block = False
+        self._is_block = is_block
 
     @property
     def status(self) -> Status:
@@ -119,43 +122,6 @@ class Transaction:
         log = self.log
         return not (self.is_explicit or log.writes or log.savepoints or self.error)
 
-    # Begin
-
-    @classmethod
-    def begin(
-        cls, session: Session, *, ends_with_release: bool = False, is_block: bool = False
-    ) -> Transaction:
-        """Begin an explicit transaction.
-
-        It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
-        """
-        cls.drop_refused(session)
-        if (old := session.transaction) is not None:
-            if old.is_explicit or old.log.writes or old.log.savepoints:
-                raise OperationalError("cannot start a transaction within a transaction")
-            old.check_usable()
-            old.discard()
-        transaction = session.transaction = cls(session, session.mode.isolation, is_explicit=True)
-        transaction._ends_with_release = ends_with_release
-        transaction._is_block = is_block
-        return transaction
-
-    @classmethod
-    def for_statement(cls, session: Session, *, writes: bool = True) -> Transaction | None:
-        """Return the transaction of the next statement, and begin one if the mode says so.
-
-        `writes` says whether the statement writes rows. Returns None if it is applied at once.
-        """
-        cls.drop_refused(session)
-        mode, old = session.mode, session.transaction
-        if mode.like_sqlite3 and old is not None and old.status is Status.IDLE:  # see `postpone`
-            old.is_explicit = True
-            if not writes:
-                old.discard()
-        if session.transaction is None and not mode.autocommit and (writes or mode.is_always_open):
-            session.transaction = cls(session, mode.isolation, is_explicit=mode.like_sqlite3)
-        return session.transaction
-
     def postpone(self) -> None:
         """Leave it to the next statement whether a transaction begins, if this one is still empty.
 
@@ -164,11 +130,12 @@ class Transaction:
         if self.log.is_empty and not self.log.checks_keys:
             self.is_explicit = False
 
-    @staticmethod
-    def drop_refused(session: Session) -> None:
-        """End a transaction whose commit was refused: the program goes on, or runs it again, as with PostgreSQL."""
-        if session.transaction is not None and session.transaction._status is Status.REFUSED:
-            session.transaction.discard()
+    def resume(self, *, writes: bool) -> Transaction | None:
+        """Go on after `postpone` if the next statement `writes`. Else end, and return None."""
+        self.is_explicit = True
+        if not writes:
+            self.discard()
+        return self if writes else None
 
     # Commit
 
@@ -177,11 +144,9 @@ class Transaction:
 
         Raises SerializationError if it would read something else now; then nothing is applied.
         """
-        session = self._session
-        if session.is_pipelined:
+        if self._session.is_pipelined:
             raise NotSupportedError("commit after the pipeline block, not inside of it")
         try:
-            session.transaction = None
             yield from self._commit()
         except Error as error:
             self._stay_failed(error)
@@ -198,7 +163,6 @@ class Transaction:
         # A program for `sqlite3` believes that its writes are still there, and may add more.
         expects_writes = session.mode.like_sqlite3 or session.has_sqlite3_interface
         is_refused = isinstance(error, SerializationError) and not expects_writes
-        session.transaction = self
         self._status, self.error = Status.REFUSED if is_refused else Status.FAILED, error
 
     def commit_after(self, flow: Flow[T]) -> Flow[T]:
@@ -264,8 +228,6 @@ class Transaction:
         self._status = Status.ENDED
         self.lock.abandon()
         self._close_workspace()
-        if self._session.transaction is self:
-            self._session.transaction = None
 
     def _close_workspace(self) -> None:
         workspace, self.workspace = self.workspace, None

@@ -7,12 +7,14 @@ from dataclasses import replace
 from functools import partial
 
 from pyrqlite._database.batch import Batch, make_batch
+from pyrqlite._database.outcome import PendingRowid
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.reservations import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._database.schema import schema_from_results
 from pyrqlite._database.send_write import MOST_PREPARATIONS
 from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._plan.counts import NO_ROWID, set_rowid
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.packing.returning import makes_key
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -23,7 +25,7 @@ from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.digest import Told
 from pyrqlite._transaction.keys import assume_free, choose_keys
 from pyrqlite._transaction.sandboxed import define_locally, write_locally
-from pyrqlite._transaction.steps import Step, Write
+from pyrqlite._transaction.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError, ProgrammingError
@@ -195,6 +197,43 @@ def _run(
         previous = transaction.schema or session.database.schema_cache.schema
         write.schema_after = schema_from_results(answers, previous)
     return outcome
+
+
+def find_rowid(
+    session: Session, transaction: Transaction | None, pending: PendingRowid
+) -> Flow[None]:
+    """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
+    if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
+        return
+    log = transaction.log
+    place = next((n for n, each in enumerate(log.writes) if each.rowid is pending), None)
+    if place is None:
+        return
+    transaction.check_usable()
+    write = log.writes[place]
+    if write.is_deferred:
+        log.deferred.end()
+    request = SqlRequest()
+    request.extend([BEGIN_UNDONE, *set_rowid()])
+    own = request.extend(write.items)
+    request.extend([*END_UNDONE, "SELECT last_insert_rowid()"])
+    found = yield from transaction.run_after_writes(request.items, log.writes[:place])
+    for result in found.results[own]:
+        if result.error is not None:
+            yield from transaction.abort(error := write.failure(result.error))
+            raise error
+    told = _last_row(found.results)
+    step = Step(write.statement, write.access, request.items, _last_row, told, found.time, True)
+    write.rowid_step = step
+    log.add_result(step, is_wide=True)
+    if transaction.shows_one_state():
+        yield from transaction.abort_on_conflict(transaction.check_consistent())
+    [(rowid,)] = told
+    pending.resolve(None if rowid == NO_ROWID else rowid)
+
+
+def _last_row(results: Sequence[Result]) -> Told:
+    return [tuple(results[-1].check().values[0])]
 
 
 def _rows_of(

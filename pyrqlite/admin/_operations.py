@@ -10,6 +10,7 @@ from pyrqlite._cluster.node_info import NodeInfo, Readiness, document, listed_no
 from pyrqlite._cluster.send import send_request, unknown_outcome
 from pyrqlite._database.session import Session, call_options
 from pyrqlite._engine.script import write_script
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._protocol.errors import http_error
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.io import (
@@ -37,7 +38,7 @@ E = TypeVar("E", bound=Exception)
 NodeChoice = str | NodeInfo | None
 
 
-def nodes(session: Session, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
+def nodes(session: EngineSession, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
     """Return all nodes, voters or not; each has `wait` seconds to answer the node that lists them."""
     response = yield from _get(
         session, None, "/nodes", {"ver": "2", "nonvoters": True, "timeout": duration(wait)}, timeout
@@ -45,7 +46,7 @@ def nodes(session: Session, wait: float, timeout: float | None) -> Flow[list[Nod
     return listed_nodes(response)
 
 
-def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInfo]:
+def leader(session: EngineSession, wait: float, timeout: float | None) -> Flow[NodeInfo]:
     """Return the leader; raise NoLeaderError if there is none."""
     found = document(
         (yield from _get(session, None, "/leader", {"timeout": duration(wait)}, timeout))
@@ -57,13 +58,15 @@ def leader(session: Session, wait: float, timeout: float | None) -> Flow[NodeInf
     return node_info(found)
 
 
-def status(session: Session, at: NodeChoice, key: str | None, timeout: float | None) -> Flow[Any]:
+def status(
+    session: EngineSession, at: NodeChoice, key: str | None, timeout: float | None
+) -> Flow[Any]:
     """Return what a node reports about itself, or the part of it at the dotted path `key`."""
     return document((yield from _get(session, at, "/status", {"key": key}, timeout)))
 
 
 def ready(
-    session: Session, at: NodeChoice, sync: bool, wait: float, timeout: float | None
+    session: EngineSession, at: NodeChoice, sync: bool, wait: float, timeout: float | None
 ) -> Flow[Readiness]:
     """Return whether a node serves requests, and with `sync` has applied the log."""
     parameters: Parameters = {"timeout": duration(wait), "sync": bool(sync)}
@@ -76,7 +79,9 @@ def ready(
     return Readiness(True, tuple(response.body.decode(errors="replace").splitlines()))
 
 
-def step_down(session: Session, to: str | None, wait: bool, timeout: float | None) -> Flow[None]:
+def step_down(
+    session: EngineSession, to: str | None, wait: bool, timeout: float | None
+) -> Flow[None]:
     """Transfer the leadership to the node with the id `to`, or to any."""
     body = None if to is None else json.dumps({"id": to}).encode()
     parameters: Parameters = {"timeout": "30s", "wait": bool(wait)}
@@ -118,7 +123,7 @@ def with_origin(error: OperationalError, clearer: E) -> E:
     return clearer
 
 
-def remove_node(session: Session, id: str, wait: float, timeout: float | None) -> Flow[None]:
+def remove_node(session: EngineSession, id: str, wait: float, timeout: float | None) -> Flow[None]:
     """Remove a node from the cluster; raise ProgrammingError if no node has this id.
 
     The server ignores an unknown id. So the nodes are listed first, if the user may do that.
@@ -145,7 +150,7 @@ def remove_node(session: Session, id: str, wait: float, timeout: float | None) -
 
 
 def snapshot(
-    session: Session, at: NodeChoice, trailing_logs: int, timeout: float | None
+    session: EngineSession, at: NodeChoice, trailing_logs: int, timeout: float | None
 ) -> Flow[bool]:
     """Make a node take a snapshot; return False if its log has nothing new."""
     if trailing_logs < 0:
@@ -165,7 +170,7 @@ def snapshot(
     return True
 
 
-def change_schema(session: Session, statements: Sequence[str]) -> Flow[None]:
+def change_schema(session: EngineSession, statements: Sequence[str]) -> Flow[None]:
     """Run these statements as one script; raise ProgrammingError if a transaction is open."""
     check_no_transaction(session, "the schema is changed")
     session.database.expire_schema()  # a new load repairs the triggers of a renamed table
@@ -173,7 +178,7 @@ def change_schema(session: Session, statements: Sequence[str]) -> Flow[None]:
     session.database.clock.has_tracking = True
 
 
-def check_no_transaction(session: Session, what: str) -> None:
+def check_no_transaction(session: EngineSession, what: str) -> None:
     """Raise ProgrammingError if a transaction is open; `what` is about to happen."""
     transaction = session.transaction
     if transaction is not None and transaction.is_open:
@@ -235,7 +240,7 @@ def _node(session: Session, at: str | NodeInfo) -> Node:
 
 
 def _get(
-    session: Session, at: NodeChoice, path: str, parameters: Parameters, timeout: float | None
+    session: EngineSession, at: NodeChoice, path: str, parameters: Parameters, timeout: float | None
 ) -> Flow[Response]:
     request = Request(
         "GET", path, None, RequestKind.ADMIN, call_timeout(session, timeout), parameters

@@ -12,7 +12,6 @@ from pyrqlite._connection_base import BaseConnection
 from pyrqlite._database.attempts import Attempts
 from pyrqlite._database.database import Database, acquire, check_same_server, release
 from pyrqlite._database.read import last_write
-from pyrqlite._database.session import Session
 from pyrqlite._engine.control import (
     abandon_block,
     close_block,
@@ -23,6 +22,7 @@ from pyrqlite._engine.control import (
     rollback,
 )
 from pyrqlite._engine.moves import release_own_locks
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
@@ -132,7 +132,7 @@ class AsyncConnection(BaseConnection[R]):
                 self._running -= 1
                 self._alone = False
 
-    async def _run_in_loop(self, session: Session, flow: Flow[T]) -> T:
+    async def _run_in_loop(self, session: EngineSession, flow: Flow[T]) -> T:
         """Run a flow with the sockets of the running loop."""
         self.loop = loop = asyncio.get_running_loop()
         if loop is self._first_loop or self.options.is_embedded:

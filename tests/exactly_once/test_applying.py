@@ -16,9 +16,10 @@ from pyrqlite import (
     SerializationError,
 )
 from pyrqlite._database.send_write import send_write
-from pyrqlite._database.session import Session, call_options
+from pyrqlite._database.session import call_options
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer
@@ -47,7 +48,7 @@ def invalidated(counts: str | None) -> Reply:
     )
 
 
-def prepared(tries: int = 3, **options: Any) -> Session:
+def prepared(tries: int = 3, **options: Any) -> EngineSession:
     """A session whose cluster has the table already, and knows the generation."""
     made = session(**options)
     made.database.idempotency_keys.note_generation(1)
@@ -60,7 +61,7 @@ def prepared(tries: int = 3, **options: Any) -> Session:
 
 
 def play(
-    nodes: Nodes, items: Sequence[Any] = (WRITE,), made: Session | None = None, **more: Any
+    nodes: Nodes, items: Sequence[Any] = (WRITE,), made: EngineSession | None = None, **more: Any
 ) -> Answer:
     flow = send_write(
         made or prepared(), list(items), EXECUTE, 3.0, (), begins_with_write=True, **more
@@ -170,7 +171,7 @@ class TestSending:
 
 
 class TestTable:
-    def fresh(self) -> Session:
+    def fresh(self) -> EngineSession:
         made = prepared()
         made.database.idempotency_keys.expire()
         return made

@@ -13,7 +13,8 @@ import tenacity
 import pyrqlite
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._database.session import CallOptions, Session, call_options
+from pyrqlite._database.session import CallOptions, call_options
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._runner import Sender, run
 from pyrqlite._sql.schema import Schema
@@ -192,7 +193,7 @@ def cluster(**given: Any) -> Cluster:
     return made
 
 
-def session(schema: Schema | None = None, **given: Any) -> Session:
+def session(schema: Schema | None = None, **given: Any) -> EngineSession:
     """A session of an autocommit connection, whose server packs exactly and has this schema."""
     options: dict[str, Any] = {
         "host": "a",
@@ -207,6 +208,6 @@ def session(schema: Schema | None = None, **given: Any) -> Session:
     return made
 
 
-def options_of(session: Session, **changes: Any) -> CallOptions:
+def options_of(session: EngineSession, **changes: Any) -> CallOptions:
     """How a statement is sent on this session."""
     return call_options(session.options).replace(**changes)

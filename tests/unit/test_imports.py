@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import re
 import subprocess
 import sys
@@ -246,15 +247,51 @@ def test_pytest_belongs_to_the_plugin_alone() -> None:
 
 
 # Modules that all packages may import, and what else each private package may. Whoever is not here may import all.
-SHARED = {"errors", "events", "options", "types", "row", "node", "selectors", "_forks", "_logs"}
+SHARED = {
+    "errors",
+    "events",
+    "options",
+    "types",
+    "row",
+    "node",
+    "selectors",
+    "_forks",
+    "_clock",
+    "_logs",
+}
 ROOMS = {
     "_sql": set(),
     "_protocol": set(),
     "_plan": {"_sql", "_protocol"},
     "_transport": set(),
     "_cluster": {"_transport", "_protocol.errors", "_protocol.spool"},
-    "_engine": {"_sql", "_protocol", "_plan", "_transport", "_cluster"},
+    "_sandbox": {"_sql", "_plan"},
+    "_database": {"_sql", "_protocol", "_plan", "_transport", "_cluster"},
 }
+ROOMS["_transaction"] = ROOMS["_database"] | {"_database", "_sandbox"}
+ROOMS["_engine"] = ROOMS["_database"] | {"_database", "_transaction"}
+CORE = ("_plan", "_sandbox", "_database", "_transaction", "_engine")
+
+
+def modules_used_by(file: Path) -> set[Path]:
+    """The driver's modules that a file imports anywhere: also in functions, and only for types."""
+    names: list[str] = []
+    for node in ast.walk(ast.parse(file.read_text())):
+        if isinstance(node, ast.Import):
+            names += (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            names += [str(node.module), *(f"{node.module}.{alias.name}" for alias in node.names)]
+    paths = (ROOT.joinpath(*name.split(".")).with_suffix(".py") for name in names)
+    return {path for path in paths if path.is_file()}
+
+
+def test_the_core_has_no_circles() -> None:
+    core = {file for room in CORE for file in files(f"pyrqlite/{room}")}
+    graph = {named(file): [*map(named, modules_used_by(file) & core)] for file in core}
+    assert (
+        "pyrqlite/_sandbox/sandbox.py" in graph["pyrqlite/_transaction/workspace.py"]
+    )  # for types
+    graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
 
 
 @pytest.mark.parametrize("file", files("pyrqlite"), ids=named)

@@ -6,13 +6,13 @@ import json
 import os
 import secrets
 from time import monotonic
-from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database import versions
 from pyrqlite._database.local.file_freshness import FileFreshness
 from pyrqlite._database.local.node_file import Known, NodeFile
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
+from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._logs import logger
 from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
@@ -27,9 +27,6 @@ from pyrqlite._transport.io import (
     TransportError,
 )
 from pyrqlite.errors import Error, InterfaceError
-
-if TYPE_CHECKING:
-    from pyrqlite._database.read import Snapshot
 
 # A read must not wait for a cluster without a leader.
 _SECONDS = 0.5

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pyrqlite import NotSupportedError
-from pyrqlite._database.session import Session
 from pyrqlite._engine.execute import execute
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._transport.io import Request
 from pyrqlite.node import Node
@@ -17,13 +17,13 @@ from tests.unit.nodes import Nodes, Reply, Sent, options_of, session
 
 
 @pytest.fixture
-def new() -> Session:
+def new() -> EngineSession:
     made = session()
     made.database.capabilities = Capabilities()
     return made
 
 
-def read(by: Session, version: str, level: str = "weak") -> list[Sent]:
+def read(by: EngineSession, version: str, level: str = "weak") -> list[Sent]:
     """Return the requests of one read from a node of this version."""
 
     def answer(node: Node, request: Request) -> Reply:
@@ -36,12 +36,12 @@ def read(by: Session, version: str, level: str = "weak") -> list[Sent]:
 
 
 @pytest.mark.parametrize("version", ["v10.2.7", "10", ""])
-def test_learned_once_without_a_request(new: Session, version: str) -> None:
+def test_learned_once_without_a_request(new: EngineSession, version: str) -> None:
     [first], [second] = read(new, version), read(new, version)
     assert first.statements == [*second.statements, CAPABILITIES_QUERY]
 
 
-def test_one_old_node_among_new_ones(new: Session) -> None:
+def test_one_old_node_among_new_ones(new: EngineSession) -> None:
     def forms(version: str) -> list[bool]:
         return ["printf" in sent.statements[0] for sent in read(new, version)]
 
@@ -51,12 +51,12 @@ def test_one_old_node_among_new_ones(new: Session) -> None:
 
 
 @pytest.mark.parametrize(("version", "level"), [("v8.31.3", "strong"), ("v8.32.0", "linearizable")])
-def test_linearizable_is_never_weak(new: Session, version: str, level: str) -> None:
+def test_linearizable_is_never_weak(new: EngineSession, version: str, level: str) -> None:
     assert f"level={level}" in read(new, version, "linearizable")[-1].request.target
     assert len(read(new, version, "linearizable")) == 1
 
 
-def test_too_old(new: Session) -> None:
+def test_too_old(new: EngineSession) -> None:
     with pytest.raises(NotSupportedError, match=r"8\.30\.5 .* 8\.31 or later"):
         read(new, "v8.30.5")
     with pytest.raises(NotSupportedError):

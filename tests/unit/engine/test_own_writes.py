@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pyrqlite._database import own_writes, versions
-from pyrqlite._database.session import Session, send_query, send_repeatable
+from pyrqlite._database.session import send_query, send_repeatable
+from pyrqlite._engine.session import EngineSession
 from tests.unit.nodes import Nodes, Reply, failed_request, no_leader, results, session
 
 pytestmark = pytest.mark.usefixtures("fake_clock")
@@ -20,12 +21,12 @@ def by(server: str, clock: int | None = None) -> Reply:
     return replace(results(*times, {"values": [["row"]]}), headers={"x-rqlite-served-by": server})
 
 
-def write(writer: Session) -> Session:
+def write(writer: EngineSession) -> EngineSession:
     Nodes(by("one")).play(send_repeatable(writer, [versions.check_and_note((), {}, 100)]))
     return writer
 
 
-def read(reader: Session, *replies: Reply) -> list[tuple[object, int]]:
+def read(reader: EngineSession, *replies: Reply) -> list[tuple[object, int]]:
     """Return the level and the number of statements of each request."""
     nodes = Nodes(*replies)
     [result] = nodes.play(send_query(reader, ["SELECT 'row'"])).results

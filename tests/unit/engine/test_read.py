@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from pyrqlite import DatabaseError, DataError, InterfaceError, OperationalError, ProgrammingError
-from pyrqlite._database.session import Outcome, Session
+from pyrqlite._database.session import Outcome
 from pyrqlite._engine.execute import execute
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.driver_tables import VERSIONS, create
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Nodes, options_of, results, session
@@ -21,7 +22,7 @@ class Asker:
 
     def __init__(self, local: LocalNode) -> None:
         self.local = local
-        self.session: Session = session(local.schema())
+        self.session: EngineSession = session(local.schema())
         self.targets: list[str] = []
 
     def outcome(self, sql: str, values: Any = (), **options: Any) -> Outcome:

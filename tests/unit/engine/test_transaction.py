@@ -9,13 +9,12 @@ from typing import Any
 
 import pytest
 
-from pyrqlite._database.session import Session
 from pyrqlite._database.versions import END_HOLD, TAKE_LOCK
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import AnswerLost
 from pyrqlite.errors import (
     DatabaseError,
@@ -53,20 +52,20 @@ NOBODY_FIRST = results(WROTE, {"columns": ["ticket"], "types": [""], "values": [
 
 
 @pytest.fixture
-def made(without_workspace: None) -> Session:
+def made(without_workspace: None) -> EngineSession:
     """A session with an open transaction."""
     found = session(SCHEMA)
-    Transaction.begin(found)
+    found.begin()
     return found
 
 
-def do(made: Session, sql: str, *replies: Answering) -> Nodes:
+def do(made: EngineSession, sql: str, *replies: Answering) -> Nodes:
     nodes = Nodes(*replies)
     nodes.play(execute(made, sql, None, options_of(made)))
     return nodes
 
 
-def failure(made: Session, sql: str, *replies: Answering) -> Error:
+def failure(made: EngineSession, sql: str, *replies: Answering) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         run(execute(made, sql, None, options_of(made)), nodes.send, nodes.slept.append)
@@ -74,7 +73,7 @@ def failure(made: Session, sql: str, *replies: Answering) -> Error:
     return caught.value
 
 
-def commit_failure(made: Session, *replies: Answering) -> Error:
+def commit_failure(made: EngineSession, *replies: Answering) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         run(commit_open(made), nodes.send, nodes.slept.append)
@@ -85,7 +84,7 @@ def commit_failure(made: Session, *replies: Answering) -> Error:
 
 
 class TestDryRun:
-    def test_holds_the_writes_so_far_and_ends_with_an_abort(self, made: Session) -> None:
+    def test_holds_the_writes_so_far_and_ends_with_an_abort(self, made: EngineSession) -> None:
         do(made, UPDATE, TRIED)
         nodes = do(made, SECOND, applied(WROTE, WROTE, ABORT))
         (sent,) = nodes.sent
@@ -100,7 +99,7 @@ class TestDryRun:
 
     def test_may_be_repeated(self, without_workspace: None) -> None:
         made = session(SCHEMA, host="a,b")
-        Transaction.begin(made)
+        made.begin()
         nodes = do(made, UPDATE, AnswerLost("reset"), TRIED)
         assert nodes.hosts == ["a", "b"]
 
@@ -109,24 +108,24 @@ class TestDryRun:
         [(), (WROTE,), (WROTE, WROTE), (WROTE, {"error": "something else"}), (WROTE, ABORT, ABORT)],
     )
     def test_that_does_not_end_so_is_an_alarm(
-        self, answer: tuple[dict[str, Any], ...], made: Session
+        self, answer: tuple[dict[str, Any], ...], made: EngineSession
     ) -> None:
         assert isinstance(failure(made, UPDATE, applied(*answer)), InternalError)
 
-    def test_statement_that_fails_is_not_logged(self, made: Session) -> None:
+    def test_statement_that_fails_is_not_logged(self, made: EngineSession) -> None:
         error = failure(made, UPDATE, applied({"error": "UNIQUE constraint failed: t.a"}))
         assert isinstance(error, IntegrityError)
         assert made.transaction is not None
         assert made.transaction.log.writes == []
 
-    def test_statement_that_cannot_be_prepared_is_not_logged(self, made: Session) -> None:
+    def test_statement_that_cannot_be_prepared_is_not_logged(self, made: EngineSession) -> None:
         gone = applied({"error": "no such table: t"})
         error = failure(made, UPDATE, gone)
         assert "no such table" in str(error)
         assert made.transaction is not None
         assert made.transaction.log.writes == []
 
-    def test_earlier_writes_that_fail_now_are_a_conflict(self, made: Session) -> None:
+    def test_earlier_writes_that_fail_now_are_a_conflict(self, made: EngineSession) -> None:
         do(made, UPDATE, TRIED)
         earlier = applied({"error": "UNIQUE constraint failed: t.a"})
         error = failure(made, SECOND, earlier)
@@ -138,10 +137,10 @@ class TestDryRun:
 
 class TestCommit:
     @pytest.fixture(autouse=True)
-    def written(self, made: Session) -> None:
+    def written(self, made: EngineSession) -> None:
         do(made, UPDATE, TRIED)
 
-    def test_is_one_request_that_is_never_repeated(self, made: Session) -> None:
+    def test_is_one_request_that_is_never_repeated(self, made: EngineSession) -> None:
         nodes = Nodes(applied(WROTE))
         nodes.play(commit_open(made))
         (sent,) = nodes.sent
@@ -152,7 +151,7 @@ class TestCommit:
         assert sent.own_statements == [UPDATE]
         assert made.transaction is None
 
-    def test_is_sent_again_if_what_is_newer_looks_the_same(self, made: Session) -> None:
+    def test_is_sent_again_if_what_is_newer_looks_the_same(self, made: EngineSession) -> None:
         nodes = Nodes(NEWER, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         first, newer, again, last = nodes.sent
@@ -160,21 +159,21 @@ class TestCommit:
         assert newer.request.kind.repeatable
         assert again.request.kind.repeatable
 
-    def test_conflict(self, made: Session) -> None:
+    def test_conflict(self, made: EngineSession) -> None:
         changed = applied({"rows_affected": 0}, ABORT)
         error = commit_failure(made, NEWER, ROW, changed)
         assert isinstance(error, SerializationError)
         assert error.statement == UPDATE
         assert made.has_conflicted
 
-    def test_names_that_are_newer_each_time(self, made: Session) -> None:
+    def test_names_that_are_newer_each_time(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
         while_others_wait: list[Answering] = [applied(), ROW, TRIED, NEWER]
         error = commit_failure(made, *(freely * 10)[:-2], *while_others_wait * 20, applied())
         assert isinstance(error, SerializationError)
         assert "faster than" in str(error)
 
-    def test_others_wait_if_they_write_too_often(self, made: Session) -> None:
+    def test_others_wait_if_they_write_too_often(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
         nodes = Nodes(*(freely * 10)[:-2], applied(), ROW, TRIED, applied(WROTE), applied())
         nodes.play(commit_open(made))
@@ -184,7 +183,7 @@ class TestCommit:
         assert '"=":' not in str(last.statements)
         assert ended.statements == [END_HOLD]
 
-    def test_waits_for_others(self, made: Session) -> None:
+    def test_waits_for_others(self, made: EngineSession) -> None:
         nodes = Nodes(HELD, HELD, applied(WROTE))
         nodes.play(commit_open(made))
         assert [sent.own_statements for sent in nodes.sent] == [[UPDATE]] * 3
@@ -192,7 +191,7 @@ class TestCommit:
 
     @pytest.mark.parametrize("waited", [1, 11])
     def test_ends_the_hold_of_a_migration_only_when_it_is_old(
-        self, made: Session, monkeypatch: pytest.MonkeyPatch, waited: int
+        self, made: EngineSession, monkeypatch: pytest.MonkeyPatch, waited: int
     ) -> None:
         clock = SimpleNamespace(monotonic=chain([0], repeat(waited)).__next__)
         monkeypatch.setattr("pyrqlite._database.send_write.time", clock)
@@ -202,7 +201,7 @@ class TestCommit:
         assert sent[0] == f"{END_HOLD} AND (n <= ? OR n > ?)"
 
     @pytest.mark.parametrize("text", ["UNIQUE constraint failed: t.a", "no such table: t"])
-    def test_write_that_fails_now_is_a_conflict(self, text: str, made: Session) -> None:
+    def test_write_that_fails_now_is_a_conflict(self, text: str, made: EngineSession) -> None:
         error = commit_failure(made, applied({"error": text}))
         assert isinstance(error, SerializationError)
         assert error.statement == UPDATE
@@ -212,7 +211,9 @@ class TestCommit:
     @pytest.mark.parametrize(
         "text", ["database or disk is full", "disk I/O error", "interrupted", "database is locked"]
     )
-    def test_trouble_of_the_node_is_no_conflict(self, text: str, place: int, made: Session) -> None:
+    def test_trouble_of_the_node_is_no_conflict(
+        self, text: str, place: int, made: EngineSession
+    ) -> None:
         do(made, SECOND, applied(WROTE, WROTE, ABORT))
         nodes = Nodes(results(*[WROTE] * place, {"error": text}))
         with pytest.raises(OperationalError, match=text) as caught:
@@ -221,23 +222,23 @@ class TestCommit:
         assert nodes.moves == 1  # other nodes may have applied it
         assert not made.has_conflicted
 
-    def test_deferred_constraint(self, made: Session) -> None:
+    def test_deferred_constraint(self, made: EngineSession) -> None:
         error = commit_failure(made, failed_request("FOREIGN KEY constraint failed"))
         assert isinstance(error, IntegrityError)
 
-    def test_lost_answer(self, made: Session) -> None:
+    def test_lost_answer(self, made: EngineSession) -> None:
         nodes = Nodes(AnswerLost("reset"), applied(WROTE))
         nodes.play(commit_open(made))
         assert nodes.sent[0].statements == nodes.sent[1].statements
 
     def test_lost_answer_without_exactly_once(self) -> None:
         made = session(SCHEMA, exactly_once=False)
-        Transaction.begin(made)
+        made.begin()
         do(made, UPDATE, TRIED)
         assert isinstance(commit_failure(made, AnswerLost("reset")), OutcomeUnknownError)
         assert not made.has_conflicted
 
-    def test_too_few_results(self, made: Session) -> None:
+    def test_too_few_results(self, made: EngineSession) -> None:
         assert isinstance(commit_failure(made, results(WROTE)), DatabaseError)
 
 
@@ -245,22 +246,22 @@ class TestOthersWhoWait:
     """A client that never conflicts would commit again and again before those who have to wait for a lock."""
 
     @pytest.fixture
-    def made(self, without_workspace: None) -> Session:
+    def made(self, without_workspace: None) -> EngineSession:
         schema = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
         found = session(replace(schema, version=SCHEMA.version))  # that of the canned answers
-        Transaction.begin(found)
+        found.begin()
         do(found, UPDATE, TRIED)
         return found
 
-    def test_in_another_process(self, made: Session) -> None:
+    def test_in_another_process(self, made: EngineSession) -> None:
         Nodes(results(KEY, WROTE, WAITING, WROTE)).play(commit_open(made))
-        Transaction.begin(made)
+        made.begin()
         nodes = do(made, UPDATE, NOBODY_FIRST, TRIED)
         assert "INSERT INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
 
-    def test_lock_of_the_application_comes_first(self, made: Session) -> None:
-        made.transaction, made.contended_names = None, frozenset({"t:1"})
-        Transaction.begin(made)
+    def test_lock_of_the_application_comes_first(self, made: EngineSession) -> None:
+        made._transaction, made.contended_names = None, frozenset({"t:1"})
+        made.begin()
         select = "SELECT a FROM t WHERE id = 2 FOR UPDATE"
         rows = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(VERSIONS))
         cache = made.database.schema_cache
@@ -270,33 +271,33 @@ class TestOthersWhoWait:
         assert "t:2" in nodes.sent[0].statements[0]
         assert not made.contended_names
 
-    def test_in_this_process(self, made: Session) -> None:
+    def test_in_this_process(self, made: EngineSession) -> None:
         made.database.locks.join(frozenset({"t:1"}), "another")
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert "t:1" in made.contended_names
 
-    def test_nobody(self, made: Session) -> None:
+    def test_nobody(self, made: EngineSession) -> None:
         made.database.locks.join(frozenset({"t:2"}), "another")
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert not made.contended_names
 
     @pytest.mark.parametrize(("times", "waits"), [(2, False), (3, True)])
     def test_who_had_to_look_again_often_waits_the_next_time(
-        self, times: int, waits: bool, made: Session
+        self, times: int, waits: bool, made: EngineSession
     ) -> None:
         newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:t!'"})
         rounds: list[Answering] = [newer, ROW, TRIED] * times
         Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert bool(made.contended_names) is waits
 
-    def test_queue_that_somebody_has_dropped(self, made: Session) -> None:
+    def test_queue_that_somebody_has_dropped(self, made: EngineSession) -> None:
         gone = {"error": "no such table: _pyrqlite_queue"}
         created = applied()
         nodes = Nodes(results(KEY, WROTE, gone), created, results(KEY, WROTE, NOBODY_WAITS, WROTE))
         nodes.play(commit_open(made))
 
 
-def test_nothing_is_sent_for_nothing(made: Session) -> None:
+def test_nothing_is_sent_for_nothing(made: EngineSession) -> None:
     nodes = Nodes()
     nodes.play(commit_open(made))
     assert (nodes.sent, made.transaction) == ([], None)

@@ -19,9 +19,10 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
-from pyrqlite._database.session import Outcome, Session
+from pyrqlite._database.session import Outcome
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
+from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._transport.io import AnswerLost
 from tests.unit.local_node import LocalNode
@@ -37,12 +38,16 @@ SCHEMA = LOCAL.schema()
 DONE = applied({"last_insert_id": 5, "rows_affected": 1})
 
 
-def started(**options: Any) -> Session:
+def started(**options: Any) -> EngineSession:
     return session(SCHEMA, **options)
 
 
 def wrote(
-    sql: str, values: Any = None, *replies: Answering, made: Session | None = None, **options: Any
+    sql: str,
+    values: Any = None,
+    *replies: Answering,
+    made: EngineSession | None = None,
+    **options: Any,
 ) -> tuple[Outcome, Nodes]:
     """The outcome of one statement, and what was sent for it."""
     made = made or started()
@@ -51,7 +56,7 @@ def wrote(
 
 
 def wrote_many(
-    sql: str, rows: Any, *replies: Answering, made: Session | None = None, **options: Any
+    sql: str, rows: Any, *replies: Answering, made: EngineSession | None = None, **options: Any
 ) -> tuple[Outcome, Nodes]:
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))

@@ -28,19 +28,19 @@ def changed_fields(source: str) -> Iterator[str]:
                 target = ast.unparse(value)
             case _:
                 continue
-        if FIELD.search(target) or target.endswith("session.transaction"):
+        if FIELD.search(target) or target.endswith("session._transaction"):
             yield target
 
 
 def test_no_other_module_sets_a_field() -> None:
     files = [file for file in PACKAGE.rglob("*.py") if any(changed_fields(file.read_text("utf-8")))]
-    assert files == [PACKAGE / "_transaction/transaction.py"]
+    assert files == []
 
 
 @pytest.mark.parametrize(
     "source",
     [
-        "session.transaction = None",
+        "session._transaction = None",
         "a, self._transaction.error = pair",
         "transaction.conflicts += 1",
         "transaction.log.writes.append(write)",
