@@ -18,7 +18,7 @@ def imported_packages() -> dict[str, set[str]]:
     found: dict[str, set[str]] = defaultdict(set)
     for file in DRIVER.rglob("*.py"):
         owner = file.relative_to(DRIVER).parts[0]
-        if owner in ("__main__.py", "_cli", "_move", "_compat", "sqlite3.py"):  # layers on top
+        if owner in ("__main__.py", "_cli", "_compat", "sqlite3.py"):  # layers on top
             continue
         owner = owner if owner.startswith("_") and not owner.endswith(".py") else "public modules"
         for node in ast.walk(ast.parse(file.read_text())):

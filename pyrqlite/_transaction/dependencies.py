@@ -50,10 +50,6 @@ class Dependencies:
         if not step.is_shown:
             self._unshown[step.cover.table][step] = None
 
-    def forget_loaded(self) -> None:
-        """Note that the sandbox will be filled anew."""
-        self._unshown.clear()
-
     # Results
 
     def note_sources(self, table: str, sources: Iterable[str]) -> None:

@@ -239,7 +239,6 @@ class Workspace:
         elif self._extra is not False:
             self._extra = True
             self._sandbox.reset()
-            self._dependencies.forget_loaded()
             self._applied, self._applied_rows, self._loading = 0, 0, None
         self._extra = False
         if self._log.has_keys_off:

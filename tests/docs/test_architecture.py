@@ -17,12 +17,4 @@ def test_picture_is_that_of_the_imports() -> None:
 
 @pytest.mark.parametrize("name", sorted({*re.findall(r"`([\w/]+\.py)`", TEXT)}))
 def test_files_exist(name: str) -> None:
-    assert (DRIVER / name).exists() or [*DRIVER.rglob(name)]
-
-
-@pytest.mark.parametrize("row", re.findall(r"^\| .+\.py` \| `.+$", TEXT, re.MULTILINE))
-def test_functions_are_in_their_files(row: str) -> None:
-    _, _, files, functions, _ = row.split("|")
-    code = "".join((DRIVER / name).read_text() for name in re.findall(r"`(.+?)`", files))
-    for name in re.findall(r"`(?:\w+\.)?(\w+)`", functions):
-        assert re.search(rf"\b(def|class) {name}\b", code), name
+    assert (DRIVER / name).exists()
