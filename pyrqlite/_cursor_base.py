@@ -131,9 +131,9 @@ class BaseCursor(Generic[R]):
         self._rows, self._position, self.rowcount = None, 0, -1
         if not self._like_sqlite3:
             self._rowid = None
-        if not self._connection.closed:
+        if (session := self._connection._session) is not None:
             self._has_raw_texts = self._connection.text_factory is not str
-            self._connection.session.has_text_factory = self._has_raw_texts
+            session.has_text_factory = self._has_raw_texts
         self._columns = self._description = self._names = None
         if self._batches is not None:
             self._batches.close()

@@ -53,8 +53,10 @@ class LoggedCall:
         self._token = _running.set(self)
 
     def __exit__(self, *_: object) -> None:
-        with suppress(ValueError):  # the garbage collector ends a task in another context
+        try:
             _running.reset(self._token)
+        except ValueError:  # the garbage collector ends a task in another context
+            return
         if in_listener.get():  # the call that it is told of has not ended
             return
         if self.records and not self._stores_message():

@@ -94,7 +94,7 @@ class Log:
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to apply, to validate or to roll back to."""
-        return not (self.has_used_data or self.savepoints)
+        return not (self._has_results or self.writes or self.savepoints)
 
     @property
     def has_used_data(self) -> bool:

@@ -96,18 +96,18 @@ class ReadSet:
     def rely_on(self, step: Step, regions: Iterable[Region], reliance: Reliance) -> None:
         """Add regions of a step that holds at the time of the read set, or is in doubt."""
         self._additions += 1
-        for region in (EVERYTHING, *regions):
+        regions = (EVERYTHING, *regions)
+        for region in regions:
             if (readers := self._readers.get(region)) is None:
                 self._readers[region] = {step: reliance}
                 self._new_regions.append(region)
             elif readers.get(step, -1) < reliance:
                 readers[step] = reliance
-            if reliance is Reliance.SHOWN:
-                self._shown.add(region)
         if reliance is Reliance.SHOWN:
+            self._shown.update(regions)
             step.seen_at = step.seen_at or _clock.now()
             self.began = self.began or step.seen_at
-        if self.is_doubted(step):
+        if any(self._doubted) and self.is_doubted(step):
             self._doubted[reliance][step] = None
 
     def lacking(self, step: Step, regions: Iterable[Region]) -> list[Region]:

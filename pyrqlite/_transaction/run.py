@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import NamedTuple
 
 from pyrqlite._database.lock_queue import WHOLE_DATABASE
@@ -52,8 +51,10 @@ def execute_in(
     earlier_writes = len(transaction.log.writes)
     try:
         for _ in range(_MOST_OLD_SCHEMAS):
-            with suppress(_OldSchemaError):
+            try:
                 return (yield from _run(session, transaction, statement, rows, options, True))
+            except _OldSchemaError:
+                continue
         return (yield from _run(session, transaction, statement, rows, options, False))
     except SerializationError as error:
         yield from transaction.abort(error)

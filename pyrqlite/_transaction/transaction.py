@@ -107,7 +107,7 @@ class Transaction:
     @property
     def status(self) -> Status:
         """Where it is in its life."""
-        if self._status is Status.ACTIVE and not self.is_explicit and self.log.is_empty:
+        if not self.is_explicit and self.log.is_empty and self._status is Status.ACTIVE:
             return Status.IDLE
         return self._status
 

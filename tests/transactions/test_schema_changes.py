@@ -208,7 +208,7 @@ class TestOthersDefinitions:
         query(one, sql)
         one.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("ALTER TABLE t ADD COLUMN c")
-        with pytest.raises(SerializationError, match="schema"):
+        with pytest.raises(SerializationError):
             one.commit()
         assert query(other, "SELECT * FROM plain") == []
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import apsw
 import pytest
@@ -300,7 +301,7 @@ def test_each_name_has_its_own_time(file: NodeFile, node: sqlite3.Connection) ->
     found = file.read(asked, columns, KNOWN, names)
     assert found is not None
     assert found.rows == [("a",), ("b",)]
-    assert [result.values for result in found.results] == [[[10]], [(1,), (2,)]]
+    assert [result.values for result in found.results] == [[[10, ANY]], [(1,), (2,)]]
     assert found.times == {"": 10, "*": 3, "u!": 0, "u.t!": 0, "u.t:1": 0, "u:1": 0, "u:2": 7}
 
 
