@@ -107,6 +107,8 @@ VIOLATIONS: dict[str, Callable[[Any], object]] = {
 
 def test_rows_that_violate_the_new_definition_stop_it(run: Run) -> None:
     def work(connection: Connection) -> None:
+        if connection.engine.url.drivername == "sqlite+rqlite":  # as in `sqlite3`, keys start off
+            execute(connection, "PRAGMA foreign_keys = ON")
         execute(connection, with_child("CASCADE"))
         connection.commit()
         before = contents(connection)
