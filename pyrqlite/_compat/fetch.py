@@ -1,13 +1,12 @@
-"""The one query that fetches all rows which another query can touch. It is pure.
+"""The covers with all rows that a query can touch, for one fetch. It is pure.
 
 The scans are those of a transaction's workspace. Here the server also follows their links, by subqueries. So the
-rows are of one moment, and the query is an ordinary read: it sees own writes, and a commit validates it.
+rows are of one moment, and the fetch is an ordinary read: it sees own writes, and a commit validates it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from pyrqlite._compat.rewrite import add_value
 from pyrqlite._plan.alike import check_alike
@@ -20,27 +19,14 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.functions import DATE_FUNCTIONS
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._sql.statement import Statement, parse_once
-from pyrqlite._transaction.fetch import LARGEST_LIMITS
+from pyrqlite._sql.statement import Statement
 from pyrqlite.types import Value
 
 
-class Fetch(NamedTuple):
-    """A query of one row. Each value has the packed rows of a layout, or is NULL if they are too many."""
-
-    statement: Statement
-    layouts: Sequence[Layout]
-
-
-def plan_fetch(
-    query: Statement,
-    values: list[Value],
-    schema: Schema,
-    *,
-    local_names: frozenset[str] | None,
-    long_reals: bool,
-) -> Fetch | None:
-    """Return the fetch for a query with numbered placeholders, and add its own to them; None if it needs no rows.
+def query_covers(
+    query: Statement, values: list[Value], schema: Schema, *, local_names: frozenset[str] | None
+) -> dict[Cover, Layout]:
+    """Return the covers of a query with numbered placeholders, and add their values to its own.
 
     The server evaluates no condition with one of the `local_names`; with None, none at all. Raises NeedsServer.
     """
@@ -69,18 +55,11 @@ def plan_fetch(
         return Cover(scan.layout.name, condition=head + " AND ".join(conditions))
 
     covers = {cover(scan): scan.layout for scan in scans}
-    covers = {
+    return {
         each: layout
         for each, layout in covers.items()
         if not each.condition or Cover(each.table) not in covers
     }
-    if not covers:
-        return None
-    parts = (
-        f"({layout.fetch_query(each, LARGEST_LIMITS, long_reals=long_reals)}) AS r"
-        for each, layout in covers.items()
-    )
-    return Fetch(parse_once(f"SELECT {', '.join(parts)}"), [*covers.values()])
 
 
 class _QueryScans(Scans):

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from pyrqlite._compat.fetch import plan_fetch
+from pyrqlite._compat.fetch import query_covers
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.rewrite import add_value, arranged, rewrite, with_numbers
@@ -22,14 +22,14 @@ from pyrqlite._forks import fork_barrier
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.overrides import operations_in, used_override
-from pyrqlite._plan.packing.read import check_texts, unpack_rows
+from pyrqlite._plan.packing.read import check_texts
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
-from pyrqlite._transaction.fetch import LARGEST_LIMITS
+from pyrqlite._transaction.fetch import fetch_statement, rows_in_value
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
@@ -190,25 +190,15 @@ class LocalRun:
         names = self._functions.names
         # The server must not compare a column that an authorizer hides, or that only the client can compute.
         is_narrow = authorizer is None and names.isdisjoint(_in_columns(query, schema))
-        fetch = plan_fetch(
-            query,
-            values,
-            schema,
-            local_names=names if is_narrow else None,
-            long_reals=not capabilities.has_exact_json_reals,
-        )
+        covers = query_covers(query, values, schema, local_names=names if is_narrow else None)
         found = []
-        if fetch is not None:
-            [texts] = (yield from self._send(fetch.statement, values, locks)).rows
+        if covers:
+            fetch = fetch_statement(covers, capabilities)
+            [texts] = (yield from self._send(fetch, values, locks)).rows
             if session.has_text_factory:
                 check_texts([texts])  # the client's SQLite cannot get them
-            for layout, text in zip(fetch.layouts, texts, strict=True):
-                if text is None:
-                    rows, size = LARGEST_LIMITS
-                    raise NeedsServer(
-                        f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
-                    )
-                found.append((layout, unpack_rows([text])))
+            for layout, text in zip(covers.values(), texts, strict=True):
+                found.append((layout, rows_in_value(layout, text)))
         if name := _first_of(STATE_FUNCTIONS - names, query, schema):
             raise NeedsServer(f"it calls {name}()")
         with self._copies.take(session, schema, self._functions) as copy:

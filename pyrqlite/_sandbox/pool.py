@@ -9,27 +9,27 @@ from pyrqlite._forks import fork_barrier
 from pyrqlite._sql.schema import Schema
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.sandbox import Sandbox
+    from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 
 _MOST_IDLE = 16
 
 
-def _new_pool(encoding: str) -> deque[Sandbox]:
+def _new_pool(encoding: str) -> deque[TransactionSandbox]:
     return deque(maxlen=_MOST_IDLE)
 
 
-def take_sandbox(schema: Schema, encoding: str) -> Sandbox:
+def take_sandbox(schema: Schema, encoding: str) -> TransactionSandbox:
     """Return a sandbox without rows."""
-    idle: deque[Sandbox] = schema.keep(_new_pool, encoding)
+    idle: deque[TransactionSandbox] = schema.keep(_new_pool, encoding)
     try:
         return idle.pop()
     except IndexError:
-        from pyrqlite._sandbox.sandbox import Sandbox  # it imports apsw
+        from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox  # it imports apsw
 
-        return Sandbox(schema, encoding)
+        return TransactionSandbox(schema, encoding)
 
 
-def give_back(schema: Schema, encoding: str, sandbox: Sandbox) -> None:
+def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:
     """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
     with fork_barrier():  # a rollback is not a flow
         sandbox.reset()

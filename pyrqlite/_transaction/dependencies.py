@@ -16,7 +16,7 @@ from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import CoverStep, Step
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.sandbox import Attempt
+    from pyrqlite._sandbox.attempt import Attempt
 
 
 class Dependencies:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from pyrqlite._database import versions
@@ -12,7 +12,7 @@ from pyrqlite._plan.packing.read import unpack_rows
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
-from pyrqlite._sql.statement import parse_once
+from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._transport.io import Flow, Sleep
 
 # Beyond these, a dry run is cheaper. The covers of one request share the second.
@@ -49,11 +49,31 @@ def limits_for(covers: int, scale: int = 1) -> Limits:
 
 def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> Item:
     """Return the statement that fetches a cover."""
-    text = layout.fetch_query(cover, limits, long_reals=not capabilities.has_exact_json_reals)
+    text = _query(layout, cover, limits, capabilities)
     bound = bind_stored(cover.values)
     if bound.templates:
         text = apply_templates(text, parse_once(text).placeholders, bound.templates)
     return item(text, bound.values)
+
+
+def fetch_statement(covers: Mapping[Cover, Layout], capabilities: Capabilities) -> Statement:
+    """Return an ordinary query of one row, with a value for each cover. The covers share its placeholders."""
+    queries = (_query(covers[each], each, LARGEST_LIMITS, capabilities) for each in covers)
+    return parse_once("SELECT " + ", ".join(f"({query}) AS r" for query in queries))
+
+
+def rows_in_value(layout: Layout, value: str | None) -> Sequence[Row]:
+    """Return the rows in one value of `fetch_statement`. Raises NeedsServer if they are too large."""
+    if value is None:
+        rows, size = LARGEST_LIMITS
+        raise NeedsServer(
+            f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
+        )
+    return unpack_rows([value])
+
+
+def _query(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> str:
+    return layout.fetch_query(cover, limits, long_reals=not capabilities.has_exact_json_reals)
 
 
 def send_as_one(

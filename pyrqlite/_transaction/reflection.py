@@ -2,7 +2,7 @@
 
 Before Alembic rebuilds a table, it reflects that and all tables that it refers to: hundreds of statements. All
 their answers follow from the text of sqlite_master. So the transaction reads that once after its latest DDL, as a
-read that the commit validates, and the client's SQLite answers from a copy.
+read that the commit validates, and a sandbox answers from a copy.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite._database.mode import Isolation
 from pyrqlite._database.outcome import Outcome
 from pyrqlite._database.prepare import Prepared
+from pyrqlite._plan.covers import Row
 from pyrqlite._plan.overrides import operations_in
 from pyrqlite._plan.schema_copy import empty_copy
 from pyrqlite._protocol.capabilities import Capabilities
@@ -24,7 +25,7 @@ from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.steps import Write
 
 if TYPE_CHECKING:
-    import apsw
+    from pyrqlite._sandbox.sandbox import Sandbox
 
 OBJECTS = "SELECT type, name, tbl_name, sql FROM main.sqlite_master"
 _TABLES = words("sqlite_master sqlite_schema sqlite_temp_master sqlite_temp_schema")
@@ -62,7 +63,7 @@ class Reflection:
 
     def __init__(self) -> None:
         self._last_ddl: Write | None = None
-        self._sqlite: apsw.Connection | None = None  # None if it cannot make the same objects
+        self._sandbox: Sandbox | None = None  # None if it cannot make the same objects
 
     def is_current(self, log: Log) -> bool:
         """Return whether it was loaded after the latest DDL."""
@@ -70,45 +71,38 @@ class Reflection:
 
     def load(self, log: Log, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
         """Make a copy from the result of OBJECTS."""
+        from pyrqlite._sandbox.sandbox import Sandbox  # it imports apsw
+
         copy = empty_copy(encoding)
         copy.connection.pragma("writable_schema", True)  # for sqlite_sequence and sqlite_stat1
         for *_, sql in objects:
             if sql is not None:
                 copy.accepts(sql)  # it fails for tables that an earlier statement has made too
-        is_same = copy.connection.execute(OBJECTS).fetchall() == [*objects]
-        self._sqlite, self._last_ddl = copy.connection if is_same else None, log.last_ddl
+        sandbox = Sandbox(copy)
+        _, made = sandbox.run(OBJECTS)
+        self._sandbox, self._last_ddl = sandbox if made == [*objects] else None, log.last_ddl
 
     def answer(self, prepared: Prepared) -> Outcome | None:
         """Return the result of a statement that it `can_reflect`; None if only the server knows it."""
         import apsw
 
-        if self._sqlite is None:
-            return None
-        text, values, outcome = prepared.frozen.text, tuple(prepared.rows[0]), Outcome()
-
-        def describe(cursor: apsw.Cursor, *_: Any) -> bool:
-            described = cursor.get_description()
-            outcome.columns = [(name, (kind or "").lower()) for name, kind in described] or None
-            return True
-
+        sandbox, statement, values = self._sandbox, prepared.frozen, prepared.rows[0]
         try:
-            if _needs_server(self._sqlite, prepared.frozen, values):
+            if sandbox is None or _needs_server(sandbox, statement, values):
                 return None
-            cursor = self._sqlite.cursor()
-            cursor.exec_trace = describe
-            outcome.rows = cursor.execute(text, values).fetchall()
+            columns, rows = sandbox.run(statement.text, values)
         except (apsw.Error, UnicodeDecodeError):
             return None  # the server words the error
-        outcome.rowcount = len(outcome.rows)
-        return outcome
+        return Outcome(columns or None, rows, len(rows))
 
 
-def _needs_server(sqlite: apsw.Connection, statement: Statement, values: tuple[Any, ...]) -> bool:
+def _needs_server(sandbox: Sandbox, statement: Statement, values: Row) -> bool:
     """Return whether a statement shows what a copy lacks, such as rowids, root pages, or rows of other tables."""
     if isinstance(statement.tree, tree.Pragma):
-        return bool(sqlite.execute(_IS_DERIVED, (statement.tree.argument,)).fetchall())
+        _, derived = sandbox.run(_IS_DERIVED, (statement.tree.argument,))
+        return bool(derived)
     # The text does not tell: SQLAlchemy selects `*` in a subquery, and then uses three of the columns.
-    program: list[Any] = sqlite.execute(f"EXPLAIN {statement.text}", values).fetchall()
+    _, program = sandbox.run(f"EXPLAIN {statement.text}", values)
     pages = {cursor: page for _, opcode, cursor, page, *_ in program if opcode == "OpenRead"}
     return any(page != 1 for page in pages.values()) or any(
         opcode == "VOpen"

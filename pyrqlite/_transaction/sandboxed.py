@@ -25,7 +25,7 @@ from pyrqlite._transaction.workspace import Workspace
 from pyrqlite._transport.io import Flow
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.sandbox import Attempt
+    from pyrqlite._sandbox.attempt import Attempt
 
 # For more rows of `executemany`, one dry run is faster than a look at each.
 _MOST_RUNS = 2000

@@ -27,7 +27,8 @@ from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.errors import OperationalError
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.sandbox import Attempt, Sandbox
+    from pyrqlite._sandbox.attempt import Attempt
+    from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 
 T = TypeVar("T")
 
@@ -55,7 +56,7 @@ class Workspace:
         self.covers = Covers(session, log, schema, self._dependencies)
         # A cover has changed, and the results of the steps were not compared since.
         self.has_new_rows = False
-        self._sandbox: Sandbox | None = None
+        self._sandbox: TransactionSandbox | None = None
         # So many steps of the log are in the sandbox, and so many rows of the next one.
         self._applied = self._applied_rows = 0
         # What else it has: a step that is not in the log yet, or True after an interruption.
@@ -165,7 +166,7 @@ class Workspace:
         self._examined = len(self._log.steps)
         return table in self.schema.tables and table not in self._disturbed
 
-    def _with_sandbox(self, action: Callable[[Sandbox], T]) -> Flow[T]:
+    def _with_sandbox(self, action: Callable[[TransactionSandbox], T]) -> Flow[T]:
         """Call a function after all steps. If that is interrupted, the sandbox is filled anew."""
         sandbox = yield from self._catch_up()
         self._extra = True
@@ -177,7 +178,7 @@ class Workspace:
         self._extra = False
         return result
 
-    def _define(self, sandbox: Sandbox, write: Write, *, is_accepted: bool) -> None:
+    def _define(self, sandbox: TransactionSandbox, write: Write, *, is_accepted: bool) -> None:
         assert isinstance(write.definition, Statement)
         effect = sandbox.define(write.definition, is_accepted=is_accepted)
         for name in effect.made:
@@ -204,7 +205,7 @@ class Workspace:
 
     # The log
 
-    def _catch_up(self) -> Flow[Sandbox]:
+    def _catch_up(self) -> Flow[TransactionSandbox]:
         """Bring the sandbox to the end of the log. Raises SerializationError if a result is another now."""
         place, rounds = 0, 0
         while True:
@@ -228,7 +229,7 @@ class Workspace:
                     raise step.conflict() from None  # it could run before others changed its rows
                 step.binding.refused_at = self.covers.scale
 
-    def _clean_sandbox(self) -> Sandbox:
+    def _clean_sandbox(self) -> TransactionSandbox:
         """Return the sandbox with the first steps of the log, and nothing else."""
         if self._is_closed:
             raise OperationalError(
@@ -245,7 +246,7 @@ class Workspace:
             self._sandbox.enforce_foreign_keys(False)
         return self._sandbox
 
-    def _apply(self, sandbox: Sandbox, step: Step | SavepointStep) -> None:
+    def _apply(self, sandbox: TransactionSandbox, step: Step | SavepointStep) -> None:
         """Run the next step of the log, or a part of it."""
         is_done = True
         if isinstance(step, SavepointStep):
@@ -268,7 +269,7 @@ class Workspace:
         is_forgotten = step.is_undone and self._log.isolation is not Isolation.SERIALIZABLE
         return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
 
-    def _apply_statement(self, sandbox: Sandbox, step: Step) -> bool:
+    def _apply_statement(self, sandbox: TransactionSandbox, step: Step) -> bool:
         """Return whether that was all of it."""
         binding = step.binding
         if binding is not None and step.is_local and step.told is not None:
@@ -288,7 +289,7 @@ class Workspace:
             sandbox.mark_stale(step.changed())
         return True
 
-    def _apply_rows(self, sandbox: Sandbox, binding: Binding) -> bool:
+    def _apply_rows(self, sandbox: TransactionSandbox, binding: Binding) -> bool:
         """Run some rows of a write whose result was certain, or has come from a dry run."""
         rows = binding.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
         attempt = self._attempt(sandbox, binding, rows)
@@ -300,7 +301,9 @@ class Workspace:
         self._applied_rows += len(rows)
         return self._applied_rows == len(binding.rows)
 
-    def _attempt(self, sandbox: Sandbox, binding: Binding, rows: Sequence[Row]) -> Attempt:
+    def _attempt(
+        self, sandbox: TransactionSandbox, binding: Binding, rows: Sequence[Row]
+    ) -> Attempt:
         """Run a statement with the covers that are at hand. If it returns, the caller has to set `_extra`."""
         covers = self.covers
         self._extra = True
@@ -322,7 +325,7 @@ class Workspace:
             raise
         return attempt
 
-    def _load(self, sandbox: Sandbox, binding: Binding, cover: Cover) -> None:
+    def _load(self, sandbox: TransactionSandbox, binding: Binding, cover: Cover) -> None:
         if self._work > WORK_BEFORE_PAUSE:
             raise _Missing
         step = self.covers.steps[cover]

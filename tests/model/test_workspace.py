@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite._plan.sandbox_plan import Shows, plan_workspace
-from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from tests.model.program import Call, Mode, Program, Step
 from tests.model.search import Checker
 from tests.model.test_sabotages import returns
@@ -277,7 +277,7 @@ ATTACKS = {
 }
 
 DEPENDENCIES = "_transaction.dependencies.Dependencies"
-SANDBOX = "_sandbox.sandbox"
+SANDBOX = "_sandbox.transaction_sandbox"
 HOOKS = "_sandbox.hooks.Hooks"
 
 
@@ -285,30 +285,33 @@ def plan_that_shows_nothing(*arguments: Any) -> object:
     return replace(plan_workspace(*arguments), shows=Shows.NOTHING)
 
 
-def reset_only_once(sandbox: Sandbox) -> None:
+def reset_only_once(sandbox: TransactionSandbox, reset: Any = TransactionSandbox.reset) -> None:
     if not sandbox._sqlite.in_transaction:
-        sandbox._sqlite.execute("BEGIN")
+        reset(sandbox)
 
 
 # For an attack: what defends against it, and what takes its place.
 SABOTAGES = {
-    "unique index on some rows": (f"{SANDBOX}.Sandbox.whole_tables", frozenset({"t"})),
-    "next transaction": (f"{SANDBOX}.Sandbox.reset", reset_only_once),
+    "unique index on some rows": (f"{SANDBOX}.TransactionSandbox.whole_tables", frozenset({"t"})),
+    "next transaction": (f"{SANDBOX}.TransactionSandbox.reset", reset_only_once),
     "claim a job": ("_plan.sandbox_writes.depends_on_order", returns(False)),
     "shown row changes": (f"{DEPENDENCIES}._show", returns(None)),
     "updated row is deleted": ("_plan.plan.plan_workspace", plan_that_shows_nothing),
     "rows go through a trigger": (f"{DEPENDENCIES}._with_sources", lambda _, own: [*own]),
     "returned row changes": ("_transaction.covers._are_same", returns(True)),
-    "INSTEAD OF": (f"{SANDBOX}.Sandbox.mark_stale", returns(None)),
+    "INSTEAD OF": (f"{SANDBOX}.TransactionSandbox.mark_stale", returns(None)),
     "read without a row": ("_plan.sandbox_plan._is_only_by_key", returns(True)),
     "large table": ("_transaction.fetch._texts", returns([])),
     "unique value": (f"{HOOKS}.duplicates", returns([])),
     "parent": (f"{HOOKS}.parents", returns([])),
     "children": (f"{HOOKS}.children", returns([])),
     "collation of OLD": ("_plan.scans.compare_alike", returns(True)),
-    "automatic key in a trigger": (f"{SANDBOX}.Sandbox._on_automatic_key", returns(None)),
+    "automatic key in a trigger": (
+        f"{SANDBOX}.TransactionSandbox._on_automatic_key",
+        returns(None),
+    ),
     "rowids": ("_plan.scans.Scans._check_rowids", returns(None)),
-    "rows of an undone write": (f"{SANDBOX}._truncate", returns(None)),
+    "rows of an undone write": ("_sandbox.loaded_covers.truncate", returns(None)),
     "key of an undone write": (f"{DEPENDENCIES}._show", returns(None)),
 }
 
@@ -337,6 +340,6 @@ def test_clock_in_a_key_ends(checker: Checker) -> None:
         assert time < 50
         return time
 
-    with mock.patch(f"pyrqlite.{SANDBOX}.Sandbox._on_guarded_call", now):
+    with mock.patch(f"pyrqlite.{SANDBOX}.TransactionSandbox._on_guarded_call", now):
         assert checker.difference(program(setup, RAISE, f"!{RAISE}", SUM)) is None
     assert 5 < next(clock) < 50

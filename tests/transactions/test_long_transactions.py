@@ -15,7 +15,7 @@ import pytest
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
 from pyrqlite._plan.covers import Cover
 from pyrqlite._protocol.messages import Result
-from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.fetch import unpack_covers
 from pyrqlite._transaction.workspace import Workspace
 from tests.rqlited import NodeOptions, running_node
@@ -174,7 +174,7 @@ def test_dry_run_after_local_keys(one: Connection, count: int) -> None:
 def test_schema_is_read_only_after_related_ddl(one: Connection, oracle: sqlite3.Connection) -> None:
     note = "INSERT INTO version VALUES (1)"
     with mock.patch.object(
-        Sandbox, "describe", autospec=True, side_effect=Sandbox.describe
+        TransactionSandbox, "describe", autospec=True, side_effect=TransactionSandbox.describe
     ) as describe:
         compare(one, oracle, ["CREATE TABLE version (n)", note, "CREATE TABLE made (a)", note])
     assert describe.call_count == 1
@@ -300,7 +300,7 @@ def test_clock_of_a_trigger_is_no_conflict(
     one: Connection, other: Connection, oracle: sqlite3.Connection, clock: str
 ) -> None:
     other.execute(f"CREATE TRIGGER g AFTER UPDATE ON old BEGIN INSERT INTO log SELECT {clock}; END")
-    with mock.patch("pyrqlite._sandbox.sandbox._call", side_effect=range(99)):
+    with mock.patch("pyrqlite._sandbox.transaction_sandbox._call", side_effect=range(99)):
         one.execute("UPDATE old SET a = 7 WHERE id = 5")
         assert query(one, "SELECT * FROM log") == [(0,)]
         one.executemany("INSERT INTO counted VALUES (?, NULL)", [(n,) for n in range(9, 2100)])

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
-from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.covers import Covers
 from pyrqlite._transaction.log import Log
 from tests.fake_clock import FakeClock
@@ -280,7 +280,7 @@ def test_a_slow_increment_is_not_run_again(
     fake_clock.be_slow()
     one.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
-    with mock.patch.object(Sandbox, "run", side_effect=AssertionError):
+    with mock.patch.object(TransactionSandbox, "run", side_effect=AssertionError):
         one.commit()
     assert query(other, BALANCE, 1) == [(10,)]
 

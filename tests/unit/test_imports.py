@@ -289,7 +289,7 @@ def test_the_core_has_no_circles() -> None:
     core = {file for room in CORE for file in files(f"pyrqlite/{room}")}
     graph = {named(file): [*map(named, modules_used_by(file) & core)] for file in core}
     assert (
-        "pyrqlite/_sandbox/sandbox.py" in graph["pyrqlite/_transaction/workspace.py"]
+        "pyrqlite/_sandbox/attempt.py" in graph["pyrqlite/_transaction/workspace.py"]
     )  # for types
     graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
 

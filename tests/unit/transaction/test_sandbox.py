@@ -1,4 +1,4 @@
-"""The private SQLite of a transaction."""
+"""The private SQLite of the client."""
 
 from __future__ import annotations
 
@@ -6,7 +6,11 @@ import apsw
 
 from pyrqlite._plan.covers import Cover
 from pyrqlite._plan.plan import plan
-from pyrqlite._sandbox.sandbox import Attempt, Sandbox
+from pyrqlite._plan.sandbox_plan import layouts_of
+from pyrqlite._plan.schema_copy import copy_schema
+from pyrqlite._sandbox.attempt import Attempt
+from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._sql.statement import parse
 from tests.unit.sql.sqlite_oracle import schema_of
 
@@ -19,7 +23,7 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
         CREATE TABLE shelf (id INTEGER PRIMARY KEY, product INTEGER REFERENCES product);
     """)
     schema = schema_of(database)
-    sandbox = Sandbox(schema, "UTF-8")
+    sandbox = TransactionSandbox(schema, "UTF-8")
     update = plan(parse("UPDATE shelf SET product = 9 WHERE id = ?"), schema).workspace
     compiled: list[int] = []
 
@@ -41,3 +45,31 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
     compiled.clear()
     assert "FOREIGN KEY" in str(load_and_update(3).error)
     assert apsw.SQLITE_UPDATE not in compiled
+
+
+def test_a_sandbox_keeps_its_own_rows_and_gives_back_those_of_the_server() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute("""
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE product (id INTEGER PRIMARY KEY);
+        CREATE TABLE shelf (id INTEGER PRIMARY KEY, product INTEGER REFERENCES product);
+        CREATE TRIGGER no_shelf BEFORE INSERT ON shelf BEGIN SELECT RAISE(ABORT, 'fired'); END;
+    """)
+    schema = schema_of(database)
+    sandbox, shelf = Sandbox(copy_schema(schema)), layouts_of(schema)["shelf"]
+    sandbox.run("CREATE TEMP TABLE wanted (id INT)")
+    join = "SELECT product FROM shelf JOIN wanted USING (id) ORDER BY id"
+
+    for key, end, expected in [(1, "COMMIT", [7]), (2, "ROLLBACK", [7, 8]), (3, "COMMIT", [7, 9])]:
+        sandbox.run("BEGIN")
+        sandbox.run("INSERT INTO wanted VALUES (?)", [key])
+        with sandbox.undone():
+            assert sandbox.load(shelf, [(1, 7), (2, 8)]) == [(1, 7), (2, 8)]
+            assert sandbox.load(shelf, [(2, 8), (3, 9)]) == [(3, 9)]
+            assert sandbox.run(join) == ([("product", "integer")], [(each,) for each in expected])
+        assert sandbox.run(join) == ([("product", "integer")], [])
+        sandbox.run(end)
+
+    assert sandbox.describe("DELETE FROM wanted WHERE id > ? RETURNING 1 AS n", 1) == [("n", "")]
+    assert sandbox.describe("DELETE FROM wanted", 0) == []
+    assert sandbox.run("SELECT id FROM wanted")[1] == [(1,), (3,)]

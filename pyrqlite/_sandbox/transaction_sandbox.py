@@ -1,0 +1,362 @@
+"""Run the statements of a transaction in a sandbox that has a part of the server's rows.
+
+Its invariant: for each cover that it holds, it has exactly the rows that the server would have after the
+transaction's writes. A statement that looks only at such covers has the server's result.
+"""
+
+from __future__ import annotations
+
+import itertools
+import weakref
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+import apsw
+
+from pyrqlite._plan import alike
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, SandboxLost
+from pyrqlite._plan.sandbox_plan import Shows, WorkspacePlan, layouts_of
+from pyrqlite._plan.schema_copy import copy_schema
+from pyrqlite._sandbox import hooks
+from pyrqlite._sandbox.attempt import Attempt, ClockReadings
+from pyrqlite._sandbox.ddl import Effect, run_ddl
+from pyrqlite._sandbox.loaded_covers import Checkpoint, LoadedCovers, Stale
+from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
+from pyrqlite._sql.statement import Statement
+
+# A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
+_MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
+_NO_ROWID = -(2**63)
+_numbers = itertools.count()
+
+
+class _Definitions:
+    """The schema of a sandbox between two DDL statements, and the hooks that it has for it."""
+
+    def __init__(self, schema: Schema) -> None:
+        self.schema, self.layouts = schema, layouts_of(schema)
+        self.hooks = hooks.Hooks(schema, self.layouts.__getitem__)
+        # The tables that are prepared for writes, in order, with the DDL for it.
+        self.hooked: dict[str, list[str]] = {}
+        # Before each statement. After DDL, one from apsw's cache would describe its old columns.
+        self.prefix = f"/* {next(_numbers)} */"
+
+
+class _Savepoint(NamedTuple):
+    """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, and the hooks."""
+
+    covers: Checkpoint
+    hooked: int
+    definitions: _Definitions
+    lost: str
+
+
+class TransactionSandbox:
+    """The sandbox of one transaction at a time. Its SQLite is always in a transaction, which is never committed."""
+
+    def __init__(self, schema: Schema, encoding: str) -> None:
+        copy = copy_schema(schema, encoding, cached_statements=200)
+        self._sandbox, self._sqlite = Sandbox(copy), copy.connection
+        self._definitions = self._committed = _Definitions(schema)
+        self._attempt: Attempt | None = None
+        self._lasting_hooks = 0  # so many tables were prepared outside of a transaction
+        self._lost = ""  # why it does not have the schema of the transaction
+        self._is_complete = copy.is_complete
+        self._incomplete = dict.fromkeys(fold(each.table) for each in copy.missing)
+        self._savepoints: list[_Savepoint] = []
+        self._define_functions()
+        self.reset()
+
+    def _define_functions(self) -> None:
+        # With a strong reference, only the garbage collector could free a sandbox.
+        own, define = weakref.proxy(self), self._sqlite.create_scalar_function
+        known: Any = self._sqlite.execute(
+            "SELECT name, narg FROM pragma_function_list WHERE builtin"
+        )
+        for name, count in known.fetchall():
+            if name not in alike.FUNCTIONS:  # it may be in a CHECK or a DEFAULT
+                refuse = partial(TransactionSandbox._refuse, own, f"its table uses {name}()")
+                define(name, refuse, max(count, -1), deterministic=True)
+        plain = apsw.Connection(":memory:")
+        for name in alike.GUARDED_FUNCTIONS:
+            define(
+                name,
+                partial(TransactionSandbox._on_guarded_call, own, plain, name),
+                deterministic=True,
+            )
+        for name in alike.CLOCK_KEYWORDS:
+            define(name, partial(TransactionSandbox._on_guarded_call, own, plain, name), 0)
+        define(hooks.NEED, partial(TransactionSandbox._on_hook, own))
+        define(hooks.REFUSE, partial(TransactionSandbox._refuse, own))
+        define(hooks.AUTOMATIC_KEY, partial(TransactionSandbox._on_automatic_key, own))
+        define(hooks.NEW_ROWID, partial(TransactionSandbox._on_new_rowid, own))
+        define(hooks.MAY_REPLACE, lambda *_: bool(own._attempt and own._attempt.plan.may_replace))
+        self._sqlite.set_progress_handler(
+            partial(TransactionSandbox._on_tick, own), _INSTRUCTIONS_PER_TICK
+        )
+
+    def reset(self) -> None:
+        """Forget all rows. The hooks stay for the next transaction."""
+        if self._sqlite.in_transaction:
+            self._sqlite.execute("ROLLBACK")
+        self._definitions, self._lost = self._committed, ""
+        for statements in [*self._definitions.hooked.values()][self._lasting_hooks :]:
+            self._sqlite.execute(";".join(statements))
+        self._lasting_hooks = len(self._definitions.hooked)
+        self._sandbox.loaded, self._savepoints = {}, []
+        self._covers = LoadedCovers(self._sandbox, self._committed.schema, self._incomplete)
+        self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
+        self._sqlite.execute("BEGIN")
+
+    def enforce_foreign_keys(self, is_on: bool) -> None:
+        """Turn foreign keys on or off until the next `reset`."""
+        self._sandbox.enforce_foreign_keys(is_on)
+
+    # DDL
+
+    def define(self, statement: Statement, *, is_accepted: bool) -> Effect:
+        """Run DDL. Raises NeedsServer unless it `is_accepted`: part of the transaction, whatever happens here."""
+        try:
+            if self._lost or not self._is_complete:
+                raise NeedsServer(self._lost or "the client's SQLite cannot read all of the schema")
+            self._use(self._definitions.schema)
+            effect = run_ddl(self._sqlite, statement, self.whole_tables, is_accepted=is_accepted)
+        except NeedsServer as reason:
+            if not is_accepted:
+                raise
+            self._lost = self._lost or f"only the server can run earlier DDL ({reason})"
+            return Effect()
+        self._covers.follow_ddl(effect)
+        return effect
+
+    @property
+    def whole_tables(self) -> frozenset[str]:
+        """The tables that the transaction has made, and all of whose writes have run here."""
+        return self._covers.made.difference(self._covers.stale)
+
+    def describe(self) -> list[str]:
+        """Return the answers to SCHEMA_QUERIES. Raises NeedsServer."""
+        if self._lost:
+            raise NeedsServer(self._lost)
+        self._use(self._definitions.schema)
+        try:
+            return [self._sqlite.execute(query).get for query in SCHEMA_QUERIES]
+        except apsw.Error as error:
+            raise NeedsServer(str(error)) from None
+
+    def _use(self, schema: Schema) -> None:
+        """Remove all hooks. The next ones are for this schema."""
+        old = self._definitions
+        for name, statements in old.hooked.items():
+            self._sqlite.execute(";".join(hooks.removal(old.layouts[name], statements)))
+        self._definitions = _Definitions(schema)
+
+    # Statements
+
+    def run(
+        self, plan: WorkspacePlan, rows: Sequence[Row], reserved: range, readings: ClockReadings
+    ) -> Attempt:
+        """Run a statement once for each row of values: all or nothing. Raises NeedsServer."""
+        if self._lost:
+            raise NeedsServer(self._lost)
+        if plan.schema is not self._definitions.schema:
+            self._use(plan.schema)
+        for layout in plan.written:
+            if layout.name not in self._definitions.hooked:
+                self._add_hooks(layout)
+        attempt = Attempt(plan, reserved, readings)
+        for values in rows if plan.scans else ():
+            self._covers.look(attempt, plan.scans, values, attempt.read)
+        if attempt.missing and plan.shows is Shows.EXISTENCE and len(rows) == len(plan.scans) == 1:
+            return attempt  # without its row, an UPDATE fires no hook
+        if plan.target is not None and not attempt.refusal:
+            self._write(attempt, rows)  # even with missing rows: its hooks may ask for more
+        elif not (attempt.missing or attempt.refusal):
+            self._execute(attempt, rows)
+        # On too few rows, a statement may take a way that it will not take on all.
+        if attempt.refusal and not attempt.missing:
+            raise NeedsServer(attempt.refusal)
+        return attempt
+
+    def _write(self, attempt: Attempt, rows: Sequence[Row]) -> None:
+        sqlite = self._sqlite
+        sqlite.execute("SAVEPOINT attempt")
+        sqlite.set_last_insert_rowid(_NO_ROWID)
+        before = sqlite.total_changes()
+        self._execute(attempt, rows)
+        if not attempt.with_automatic_keys.isdisjoint(attempt.read):
+            attempt.refusal = "a trigger reads rows whose keys the server makes"
+        if attempt.missing or attempt.refusal or attempt.error:
+            sqlite.execute("ROLLBACK TO attempt; RELEASE attempt")
+            return
+        sqlite.execute("RELEASE attempt")
+        # Only for a write that has succeeded does the commit find out whether its keys are still free.
+        self._covers.held |= attempt.free
+        attempt.total_changes = sqlite.total_changes() - before
+        if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
+            target = attempt.plan.target
+            attempt.has_implicit_rowid = bool(
+                target and target.implicit_rowid and not attempt.shows_next_key
+            )
+            attempt.rowid = None if attempt.has_implicit_rowid else rowid
+        if attempt.with_automatic_keys:
+            self.mark_stale(dict.fromkeys(attempt.with_automatic_keys))
+        self._move_new_rows(attempt.new_rowids)
+
+    def _execute(self, attempt: Attempt, rows: Sequence[Row]) -> None:
+        plan = attempt.plan
+        text = self._definitions.prefix + plan.text
+        self._attempt = attempt
+        try:
+            for values in rows:
+                # An earlier run may have changed where they lead.
+                if attempt.count and plan.has_links:
+                    self._covers.look(attempt, plan.scans, values, attempt.read)
+                try:
+                    if len(rows) == 1:
+                        attempt.columns, attempt.rows = self._sandbox.run(text, values)
+                    else:  # nobody asks for the columns
+                        attempt.rows += self._sqlite.execute(text, tuple(values))
+                except apsw.ConstraintError as error:
+                    # For the hooks, STRICT is checked early: also in a row that the server would skip.
+                    if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:
+                        self._refuse(str(error))
+                    attempt.error = attempt.error or error  # the other rows may miss covers too
+                attempt.changes = self._sqlite.changes()
+                attempt.count += attempt.changes
+                if plan.allows_one_row and attempt.changes > 1:
+                    self._refuse("the effect of its triggers may depend on the order of rows")
+        except (apsw.Error, UnicodeDecodeError) as error:
+            self._refuse(str(error))  # the server words all other errors
+        finally:
+            self._attempt = None
+        if not self._sqlite.in_transaction:  # SQLite rolls all back if a write is interrupted
+            raise SandboxLost(attempt.refusal)
+
+    def _add_hooks(self, layout: Layout) -> None:
+        if layout.name in self._incomplete:
+            raise NeedsServer(f"the client's SQLite cannot read all definitions of {layout.name}")
+        statements = self._definitions.hooks.triggers(layout)
+        try:
+            with self._sqlite:
+                self._sqlite.execute(";".join(statements))
+        except apsw.Error as error:
+            raise NeedsServer(str(error)) from None
+        self._definitions.hooked[layout.name] = statements
+
+    def _move_new_rows(self, rowids: Iterable[tuple[str, int]]) -> None:
+        """Give new rows implicit rowids that come after those of all rows on the server."""
+        for name, rowid in rowids:
+            layout = self._definitions.layouts[name]
+            column = layout.implicit_rowid
+            with self._sandbox.without_actions(layout.table, needs_parents=False):
+                self._sqlite.execute(
+                    f"UPDATE {quote_name(name)} SET {column} = ?1 + ?2 WHERE {column} = ?1",
+                    (rowid, hooks.FIRST_NEW_ROWID + (1 << 61)),
+                )
+
+    # What SQLite calls. There is no attempt while rows are loaded.
+
+    def _on_hook(self, number: Any, *values: Any) -> None:
+        if (attempt := self._attempt) is not None:
+            scans, is_check = self._definitions.hooks.all[number]
+            self._covers.look(attempt, scans, values, attempt.checked if is_check else attempt.read)
+
+    def _on_guarded_call(self, plain: apsw.Connection, function: str, *arguments: Any) -> Any:
+        """Look at the values of a built-in function. It is hidden here, so another connection runs it."""
+        result = _call(plain, function, arguments)
+        if (attempt := self._attempt) is not None and alike.reads_clock(function, arguments):
+            result = attempt.readings.setdefault((function, *arguments), result)
+        if not alike.is_call_alike(function, arguments, result):
+            self._refuse(f"the server may have another result of {function}() for its values")
+        return result
+
+    def _refuse(self, reason: Any, *_: Any) -> None:
+        if self._attempt is None:
+            raise NeedsServer(reason)
+        self._attempt.refusal = self._attempt.refusal or reason
+
+    def _on_automatic_key(self, name: Any) -> None:
+        """Allow it where the server will make the same key, or where that goes nowhere, as in an audit table."""
+        if (attempt := self._attempt) is None:
+            return
+        layout, target = self._definitions.layouts[name], attempt.plan.target
+        is_new = name in self._covers.made
+        if (target and target.name == name) or (is_new and name not in self._covers.stale):
+            if not hooks.can_make_keys(layout, is_new=is_new):
+                self._refuse(f"the server makes the keys of {name}")
+            self._need_next_key(attempt, layout)
+        elif any(each.fires_on("INSERT") for each in layout.table.triggers):
+            self._refuse(f"the server makes the keys of {name}")
+        else:
+            attempt.with_automatic_keys.add(name)
+
+    def _on_new_rowid(self, name: Any, rowid: Any) -> None:
+        if (attempt := self._attempt) is None:
+            return
+        target = attempt.plan.target
+        if name not in self._covers.made:
+            attempt.new_rowids.append((name, rowid))
+        elif name not in self._covers.stale or (target and target.name == name):
+            self._need_next_key(attempt, self._definitions.layouts[name])
+
+    def _need_next_key(self, attempt: Attempt, layout: Layout) -> None:
+        """Ask for the rows with which SQLite makes the same rowid here as on the server."""
+        name, target = layout.name, attempt.plan.target
+        attempt.read.add(name)
+        attempt.shows_next_key |= bool(target and target.name == name)
+        self._covers.look_for_next_key(attempt, layout)
+
+    def _on_tick(self) -> bool:
+        if self._attempt is None:
+            return False
+        self._attempt.ticks += 1
+        if self._attempt.ticks <= _MOST_TICKS:
+            return False
+        self._refuse("it takes long")
+        return True
+
+    # Covers
+
+    def load(self, cover: Cover, rows: Sequence[Row]) -> bool:
+        """Store some more of the server's rows of a cover, and return whether that was all.
+
+        Raises SandboxLost if they do not fit those that are here.
+        """
+        return self._covers.load(cover, rows, self._definitions.schema.tables.get(cover.table))
+
+    def mark_stale(self, tables: Stale) -> None:
+        """Take account of a write that did not run here."""
+        self._covers.mark_stale(tables)
+
+    # Savepoints, by their depth from 0
+
+    def savepoint(self) -> None:
+        """Set a savepoint."""
+        self._sqlite.execute(f"SAVEPOINT s{len(self._savepoints)}")
+        hooked = len(self._definitions.hooked)
+        self._savepoints.append(
+            _Savepoint(self._covers.checkpoint(), hooked, self._definitions, self._lost)
+        )
+
+    def release(self, depth: int) -> None:
+        """Remove a savepoint and those after it."""
+        self._sqlite.execute(f"RELEASE s{depth}")
+        del self._savepoints[depth:]
+
+    def rollback_to(self, depth: int) -> None:
+        """Undo all after a savepoint, which stays."""
+        self._sqlite.execute(f"ROLLBACK TO s{depth}")
+        del self._savepoints[depth + 1 :]
+        covers, hooked, self._definitions, self._lost = self._savepoints[depth]
+        self._covers.restore(covers)
+        for statements in [*self._definitions.hooked.values()][hooked:]:
+            self._sqlite.execute(";".join(statements))
+
+
+def _call(sqlite: apsw.Connection, function: str, arguments: Row) -> Any:
+    marks = ",".join("?" * len(arguments))
+    return sqlite.execute(f'SELECT "{function}"({marks})', tuple(arguments)).get
