@@ -7,6 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from pyrqlite._database.prepare import Rows
+from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.send_write import retry_missing_table
 from pyrqlite._database.session import Session, call_options, send_query, send_repeatable
 from pyrqlite._database.versions import deleted_since_reservation, watermark_and_note
@@ -85,13 +86,15 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
     before = ranges.unused(name)
     if not before.stop and not ranges.is_reserving(name):
         return 0  # any range will be newer than this call
-    items: list[Item] = [last_keys(table)]
-    if before and table.autoincrement:
-        # A program may have given one of these keys to a row, and deleted it. That leaves no other trace.
-        items.append(deleted_since_reservation(name, before))
-    results = (yield from send_query(session, [*items, *piggyback.items])).results
-    result, *deletions = results[: len(items)]
-    piggyback.take(results[len(items) :])
+    request = SqlRequest()
+    last = request.add(last_keys(table))
+    # A program may have given one of these keys to a row, and deleted it. That leaves no other trace.
+    may_be_spent = before and table.autoincrement
+    deleted = request.extend([deleted_since_reservation(name, before)] if may_be_spent else ())
+    carried = request.extend(piggyback.items)
+    results = (yield from send_query(session, request.items)).results
+    piggyback.take(results[carried])
+    result = results[last]
     # If a table is missing, the next reservation makes it or reports it.
     largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
     yield from _wait_for_range(session, name)
@@ -100,7 +103,7 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
     if stop != before.stop:
         is_latest = reserved < stop
     else:
-        is_spent = any(each.error or each.values[0][0] for each in deletions)
+        is_spent = any(each.error or each.values[0][0] for each in results[deleted])
         is_latest = reserved == stop - 1 and not is_spent
     if is_latest and largest < stop:
         return largest
@@ -120,12 +123,14 @@ def _reserve(
     session: Session, table: Table, size: int, after: int, piggyback: Piggyback
 ) -> Flow[int | None]:
     """Reserve so many keys on the server, and return the one that follows them."""
-    items = reservation(table, size, after)
-    sent = [*items, *_notes(session, table), *piggyback.items]
-    answer = yield from send_repeatable(session, sent, REQUEST)
+    request = SqlRequest()
+    reserving = request.extend(reservation(table, size, after))
+    request.extend(_notes(session, table))
+    carried = request.extend(piggyback.items)
+    answer = yield from send_repeatable(session, request.items, REQUEST)
     results = [result.check() for result in answer.results]
-    piggyback.take(results[len(sent) - len(piggyback.items) :])
-    update, query = results[len(items) - 2 : len(items)]
+    piggyback.take(results[carried])
+    *_, update, query = results[reserving]
     following: int = query.values[0][0]
     return following if update.rows_affected and following < LARGEST_KEY else None
 

@@ -8,6 +8,7 @@ from time import monotonic
 
 from pyrqlite._database import tracking, versions
 from pyrqlite._database.dry_run import dry_run
+from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import Session, send_query, send_repeatable
 from pyrqlite._plan.access import DEFINITION
 from pyrqlite._plan.definitions import Fingerprint, fingerprint
@@ -136,12 +137,13 @@ def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema
 
 def schema_after(session: Session, items: Sequence[Item], *, has_keys_off: bool) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
-    asked = [*items, *SCHEMA_QUERIES]
-    results = (yield from dry_run(session, asked, has_keys_off=has_keys_off)).results
-    error = first_error(results[: len(items)])
+    request = SqlRequest()
+    given, described = request.extend(items), request.extend(SCHEMA_QUERIES)
+    results = (yield from dry_run(session, request.items, has_keys_off=has_keys_off)).results
+    error = first_error(results[given])
     if error is not None:
         raise error
-    return schema_from_results(results[len(items) :], session.database.schema_cache.schema)
+    return schema_from_results(results[described], session.database.schema_cache.schema)
 
 
 def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:

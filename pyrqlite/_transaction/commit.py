@@ -29,7 +29,7 @@ from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.rowids import needs_reset, note_rowids
-from pyrqlite._transaction.steps import Step, Write
+from pyrqlite._transaction.steps import Step, Write, results_by_write
 from pyrqlite._transaction.validate import has_doubts, too_busy, validate
 from pyrqlite._transaction.workspace import Workspace
 from pyrqlite._transport.io import Flow
@@ -237,10 +237,8 @@ def _compare_counts(log: Log, results: Sequence[Result]) -> None:
     """Warn if the workspace has told another count than the commit had. An error would make programs repeat it."""
     if results[0].rows_affected < 0:
         return  # the answer was lost
-    end = 0
-    for write in log.writes:
-        start, end = end, end + len(write.items)
-        count = sum([result.rows_affected for result in results[start:end]])
+    for write, own in results_by_write(log.writes, results):
+        count = sum([result.rows_affected for result in own])
         if write.is_local and write.rowcount not in (-1, count):
             warn(
                 f"the transaction is committed, but a write has changed {count} rows and its rowcount was "

@@ -94,7 +94,8 @@ def send_as_one(
         return (yield from send(items))
     time, *rows = result.values
     fetched = [[text] for text, version in rows if version is None]
-    parts = [[time], fetched, rows[len(fetched) :]][: len(items)]
+    newer = [row for row in rows if row[1] is not None]
+    parts = [[time], fetched, newer] if probes else [[time], fetched]
     return Answer([Result([], [], part, None, 0, None) for part in parts])
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._database.prepare import Rows
+from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.reservations import (
     KeyedRows,
     Piggyback,
@@ -152,7 +153,8 @@ def _key_of_sqlite(
     log, name = transaction.log, fold(table.name)
     own = log.keys
     if name not in own.last and name not in own.taken:
-        query = [last_keys(table, has_reservations=ROW_KEYS in schema.tables)]
+        request = SqlRequest()
+        last = request.add(last_keys(table, has_reservations=ROW_KEYS in schema.tables))
         if log.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
             may_reserve = ROW_KEYS in schema.tables and own.are_known(name)
             if _is_intact(transaction, table) and not (table.autoincrement or may_reserve):
@@ -160,14 +162,15 @@ def _key_of_sqlite(
             transaction.dry_runs.note_cause(
                 f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
             )
-            results = (yield from transaction.run_after_writes(query)).results
+            results = (yield from transaction.run_after_writes(request.items)).results
         else:
             piggyback = _piggyback(session, transaction)
-            results = (yield from send_query(session, [*query, *piggyback.items])).results
-            piggyback.take(results[len(query) :])
-        if results[0].error is not None:  # the schema is old, and the INSERT itself will tell
+            carried = request.extend(piggyback.items)
+            results = (yield from send_query(session, request.items)).results
+            piggyback.take(results[carried])
+        if results[last].error is not None:  # the schema is old, and the INSERT itself will tell
             return None
-        [[largest, reserved]] = results[0].values
+        [[largest, reserved]] = results[last].values
         if table.autoincrement:
             own.last[name] = max(largest, reserved or 0)
             own.sequences.add(name)

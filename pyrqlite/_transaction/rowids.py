@@ -11,7 +11,7 @@ from itertools import islice
 
 from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._protocol.messages import Result
-from pyrqlite._transaction.steps import Write
+from pyrqlite._transaction.steps import Write, results_by_write
 
 
 def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
@@ -41,12 +41,10 @@ def note_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
     if results[0].rows_affected < 0:
         return  # the answer was lost
     before: int | None = NO_ROWID
-    end = 0
-    for write in writes:
-        start, end = end, end + len(write.items)
-        pending, rowid = write.rowid, results[end - 1].last_insert_id
+    for write, own in results_by_write(writes, results):
+        pending, rowid = write.rowid, own[-1].last_insert_id
         if pending is not None and not pending.is_known and rowid is not None:
-            is_counted = any(result.rows_affected for result in results[start:end])
+            is_counted = any(result.rows_affected for result in own)
             if rowid == NO_ROWID:
                 pending.resolve(None)
             elif not pending.is_ambiguous and (is_counted or write.has_result):
