@@ -1,1 +1,1 @@
-"""Benchmarks: the driver against its peers, and the embedded server against rqlited."""
+"""Benchmarks: the driver against other clients, against PostgreSQL, and with local reads."""

@@ -13,20 +13,15 @@ CACHE = Path(__file__).resolve().parent / ".cache"
 
 
 def python_for(subject: Subject) -> Path:
-    """The Python that has what the subject needs."""
-    return python_with(subject.name, subject.install, subject.kind is Kind.DRIVER)
-
-
-def python_with(name: str, install: tuple[str, ...], driver: bool) -> Path:
-    """The Python of an environment of that name, for which pip gets the arguments `install`; this one where there
-    are none. `driver`: the repository itself is installed."""
+    """Return the Python that has what the subject needs."""
+    name, install = subject.name, subject.install
     if not install:
         return Path(sys.executable)
     folder = CACHE / name
     python = folder / "bin" / "python"
     stamp = folder / "installed"
     wanted = "\n".join((sys.version, *install))
-    if driver:
+    if subject.kind is Kind.DRIVER:
         wanted += (ROOT / "setup.cfg").read_text()  # new requirements, perhaps
     if not stamp.exists() or stamp.read_text() != wanted:
         print(f"installing {name}", file=sys.stderr)

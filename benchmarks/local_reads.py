@@ -1,4 +1,4 @@
-"""`python -m benchmarks.local_reads`: reads by key from a node's file, over HTTP, and from a plain SQLite file."""
+"""Reads by key from a node's file, over HTTP, and from a plain SQLite file."""
 
 from __future__ import annotations
 
@@ -117,16 +117,14 @@ def measure(url: str, file: Path, rounds: int) -> None:
     show("Django", by_django, {name: model.objects.using(name) for name in urls})
 
 
-def main() -> None:
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options of this benchmark."""
+    parser.add_argument("--rounds", type=int, default=30, help="more are surer (default 30)")
+
+
+def run(options: argparse.Namespace) -> None:
     """Measure and print."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.local_reads", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=30)
-    rounds = parser.parse_args().rounds
     with tempfile.TemporaryDirectory() as folder, best_server(Path(folder, "node")) as server:
         if not server.real:
             sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
-        measure(server.url, Path(folder, "plain.db"), rounds)
-
-
-if __name__ == "__main__":
-    main()
+        measure(server.url, Path(folder, "plain.db"), options.rounds)

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from benchmarks.cases import Case
 from benchmarks.environments import python_for
@@ -19,7 +19,6 @@ _BOOT = (
     "from benchmarks.worker import main; main(*sys.argv[2:])"
 )
 _STOP_SECONDS = 10
-T = TypeVar("T")
 
 Samples = dict[str, dict[str, list[float]]]
 """Seconds for one operation, by case and by worker, a number for each timing; the n-th of all are neighbours."""
@@ -30,11 +29,11 @@ class WorkerError(Exception):
 
 
 class Worker:
-    """A subject's process. `target` is a URL or `file:`; `name` tells workers of one subject apart."""
+    """A subject's process. `target` is a URL or `file:`."""
 
-    def __init__(self, subject: str, target: str, name: str | None = None) -> None:
+    def __init__(self, subject: str, target: str) -> None:
         self.subject: Subject = SUBJECTS[subject]
-        self.name = name or subject
+        self.name = subject
         command = [str(python_for(self.subject)), "-I", "-c", _BOOT, str(ROOT), subject, target]
         self._process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -97,7 +96,7 @@ def measure(workers: Sequence[Worker], cases: Sequence[Case], rounds: int) -> Sa
     return samples
 
 
-def order(workers: Sequence[T], turn: int) -> list[T]:
+def order(workers: Sequence[Worker], turn: int) -> list[Worker]:
     """Each worker comes first, second, ... equally often, and runs before as often as after each other."""
     start = turn // 2 % len(workers)
     rotated = [*workers[start:], *workers[:start]]

@@ -43,8 +43,8 @@ def embedded(path: Path | str) -> Iterator[Server]:
 
 
 @contextmanager
-def best_server(directory: Path, want_embedded: bool = False, nodes: int = 1) -> Iterator[Server]:
-    """rqlited where it is found, with so many nodes, else the embedded server."""
+def best_server(directory: Path, want_embedded: bool = False) -> Iterator[Server]:
+    """rqlited where it is found, else the embedded server."""
     binary = None if want_embedded else find_rqlited()
-    with rqlited(binary, directory, nodes) if binary else embedded(directory) as server:
+    with rqlited(binary, directory) if binary else embedded(directory) as server:
         yield server

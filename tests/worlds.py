@@ -105,8 +105,7 @@ def _blocking(value: Any) -> Any:
     """The value in its blocking form, where it has another."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
         return _facades.setdefault(value, Facade(value))
-    # Benchmarks also run this with trees that have no streams.
-    if hasattr(aio, "AsyncStream") and isinstance(value, aio.AsyncStream):
+    if isinstance(value, aio.AsyncStream):
         return Facade(value)
     if inspect.ismethod(value) or inspect.isfunction(value):
         return functools.partial(_called, value)

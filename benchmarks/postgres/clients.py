@@ -38,9 +38,6 @@ class Transactions(Cursors):
             sleep(uniform(0, min(0.05, 0.002 * 2**conflicts)))
             conflicts += 1
 
-    def close(self) -> None:
-        self._connection.close()
-
 
 class Psycopg(Transactions):
     """It takes the SQL that was written for SQLite."""

@@ -18,7 +18,6 @@ class Wire:
     def __init__(self, *ports: int) -> None:
         self.ports = ports
         self._turns = itertools.count()
-        self._forgotten = 0
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._mended = threading.Event()
         self._mended.set()
@@ -34,10 +33,6 @@ class Wire:
         """From now on nothing gets through; connections stay open, and new ones are taken."""
         self.held.clear()
         self._mended.clear()
-
-    def forget(self) -> None:
-        """Drop all that the open connections send from now on, as a firewall does. New ones work."""
-        self._forgotten += 1
 
     def mend(self) -> None:
         """Let through what was held, and all that comes."""
@@ -74,13 +69,10 @@ class Wire:
     def _carry(self, client: socket.socket) -> None:
         with client, contextlib.suppress(OSError), socket.socket() as node:
             self._wait_mended()
-            ports, forgotten = self.ports, self._forgotten
+            ports = self.ports
             node.connect(("127.0.0.1", ports[next(self._turns) % len(ports)]))
             while not self._ended.is_set():
                 readable, _, _ = select.select([client, node], [], [], 0.2)
-                if forgotten != self._forgotten:
-                    self._ended.wait()
-                    return
                 for source in readable:
                     if not self._pass(source, node if source is client else client):
                         # A node that sees its client leave may drop what was held.

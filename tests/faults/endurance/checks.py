@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from statistics import median
 
-from benchmarks.endurance.bank import BALANCE
-from benchmarks.endurance.clients import Page
-from benchmarks.endurance.deployment import SITES, Deployment
-from benchmarks.endurance.faults import Fault
+from tests.faults.endurance.bank import BALANCE
+from tests.faults.endurance.clients import Page
+from tests.faults.endurance.deployment import SITES, Deployment
+from tests.faults.endurance.faults import Fault
 
 _WRONG_BALANCES = """
     SELECT count(*) FROM bank_account AS a WHERE balance != ?

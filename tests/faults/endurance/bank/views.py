@@ -10,9 +10,9 @@ from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
 import pyrqlite
-from benchmarks.endurance.bank import ACCOUNTS, BALANCE, LETTERS
-from benchmarks.endurance.bank.models import Account, Letter, Transfer
 from django_rqlite import retry_on_conflict
+from tests.faults.endurance.bank import ACCOUNTS, BALANCE, LETTERS
+from tests.faults.endurance.bank.models import Account, Letter, Transfer
 
 # The last transfers that this worker has committed.
 committed: deque[str] = deque(maxlen=3)

@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import Iterable
 
 # This process and the load balancer.
 HUB = "10.0.0.10"
+# When the first process in these namespaces ends, Linux ends all others and removes the network.
+UNSHARE = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
+
+
+def find_obstacle() -> str | None:
+    """Return why this machine cannot make such a network, or None if it can."""
+    if missing := [name for name in ("ip", "ss", "iptables", "unshare") if not shutil.which(name)]:
+        return f"these programs are not on the PATH: {', '.join(missing)}"
+    script = "ip link add hub type bridge && iptables -A INPUT -j DROP"
+    tried = subprocess.run([*UNSHARE, "sh", "-c", script], capture_output=True, text=True)
+    return f"no network namespace with a firewall: {tried.stderr}" if tried.returncode else None
 
 
 def on(machine: str) -> list[str]:

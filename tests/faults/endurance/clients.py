@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 
-from benchmarks.endurance.deployment import SITES, Site
+from tests.faults.endurance.deployment import SITES, Site
 
 # In this time, each client makes one transfer and reads one page.
 PERIOD_SECONDS = 1.0

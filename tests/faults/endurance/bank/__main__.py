@@ -6,7 +6,7 @@ import django
 from django.apps import apps
 from django.db import connection, models
 
-from benchmarks.endurance.bank import ACCOUNTS, BALANCE, LETTERS
+from tests.faults.endurance.bank import ACCOUNTS, BALANCE, LETTERS
 
 
 def create() -> None:

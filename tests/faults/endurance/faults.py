@@ -6,9 +6,9 @@ from collections.abc import Callable
 from time import sleep
 from typing import NamedTuple
 
-from benchmarks.endurance import network
-from benchmarks.endurance.clients import Page, visit
-from benchmarks.endurance.deployment import DIRECT, LIMITED, NODES, PORT, SITES, Deployment
+from tests.faults.endurance import network
+from tests.faults.endurance.clients import Page, visit
+from tests.faults.endurance.deployment import DIRECT, LIMITED, NODES, PORT, SITES, Deployment
 
 
 def calm(deployment: Deployment, seconds: float) -> None:

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,15 +14,15 @@ import psutil
 import trustme
 
 import pyrqlite
-from benchmarks.endurance import network
-from benchmarks.endurance.network import HUB
 from pyrqlite.local_cluster import find_rqlited
+from tests.faults.endurance import network
+from tests.faults.endurance.network import HUB
 from tests.haproxy import HAPROXY, configuration
 from tests.rqlited import wait_until
 
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 PORT = 4001
-_BANK = "benchmarks.endurance.bank"
+_BANK = "tests.faults.endurance.bank"
 _PERMISSIONS = {
     "admin": ["all"],
     "app": ["query", "execute", "status"],
@@ -146,7 +147,7 @@ class Deployment:
         }
 
     def _spawn(
-        self, machine: str, command: list[object], env: dict[str, str] | None = None
+        self, machine: str, command: Sequence[object], env: dict[str, str] | None = None
     ) -> None:
         with (self.folder / f"{machine}.log").open("ab") as log:
             self.processes[machine] = psutil.Popen(

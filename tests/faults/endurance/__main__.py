@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import itertools
 import shutil
 import signal
 import subprocess
@@ -16,23 +15,21 @@ from pathlib import Path
 import psutil
 
 import pyrqlite
-from benchmarks.endurance import network
-from benchmarks.endurance.checks import check_books, check_memory, check_pages
-from benchmarks.endurance.clients import Page, visiting
-from benchmarks.endurance.deployment import MACHINES, NODES, SITES, Deployment
-from benchmarks.endurance.faults import FAULTS, Fault
 from pyrqlite.admin import verify
 from pyrqlite.local_cluster import find_rqlited
+from tests.faults.endurance import network
+from tests.faults.endurance.checks import check_books, check_memory, check_pages
+from tests.faults.endurance.clients import Page, visiting
+from tests.faults.endurance.deployment import MACHINES, NODES, SITES, Deployment
+from tests.faults.endurance.faults import FAULTS, Fault
+from tests.haproxy import HAPROXY
 from tests.rqlited import RqlitedError, wait_until
-
-# When the first process in these namespaces ends, Linux ends all others and removes the network.
-_UNSHARE = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
 
 
 def suffer(
-    deployment: Deployment, fault: Fault, seconds: float, history: list[Page]
+    deployment: Deployment, fault: Fault, seconds: float, all_pages: list[Page]
 ) -> Iterator[str]:
-    """Run the clients through one fault, add their pages to `history`, and yield the problems."""
+    """Run the clients through one fault, add their pages to `all_pages`, and yield the problems."""
     workers = deployment.workers()
     with visiting() as pages:
         time.sleep(1)
@@ -51,16 +48,16 @@ def suffer(
             )
         except RqlitedError as error:
             yield str(error)
-    history += pages
+    all_pages += pages
     yield from check_pages(fault, pages)
-    yield from check_books(deployment, history)
+    yield from check_books(deployment, all_pages)
     if killed := workers - deployment.workers():
         yield f"{len(killed)} workers were killed"
 
 
 def largest(processes: Iterable[psutil.Process]) -> float:
     """Return the resident megabytes of the largest process."""
-    return max(process.memory_info().rss for process in processes) / 1e6
+    return max(int(process.memory_info().rss) for process in processes) / 1e6
 
 
 def cpu_seconds() -> float:
@@ -69,26 +66,26 @@ def cpu_seconds() -> float:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Deploy, cause the faults in turn until the time is over, and return the exit status."""
+    """Deploy, cause the faults in turn for each round, and return the exit status."""
     deployment = Deployment(arguments.folder)
     deployment.start()
-    history: list[Page] = []
+    all_pages: list[Page] = []
     problems, megabytes = [], []
     began, cpu = time.monotonic(), cpu_seconds()
-    names = itertools.cycle(arguments.faults)
-    while (elapsed := time.monotonic() - began) < arguments.minutes * 60:
-        name = next(names)
+    for name in arguments.faults * arguments.rounds:
+        elapsed = time.monotonic() - began
         title = f"{elapsed // 60:02.0f}:{int(elapsed % 60):02} {name}"
         print(title)
-        for problem in suffer(deployment, FAULTS[name], arguments.fault_seconds, history):
+        for problem in suffer(deployment, FAULTS[name], arguments.fault_seconds, all_pages):
             print(f"    FAILED: {problem}")
             problems.append(f"{title}: {problem}")
         megabytes.append(largest(deployment.workers()))
         node = largest(deployment.processes[node] for node in NODES)
         print(f"    largest worker {megabytes[-1]:.0f} MB, largest node {node:.0f} MB")
-    longest, cores = max(page.seconds for page in history), (cpu_seconds() - cpu) / elapsed
+    elapsed = time.monotonic() - began
+    longest, cores = max(page.seconds for page in all_pages), (cpu_seconds() - cpu) / elapsed
     print(
-        f"{len(history)} pages, the longest in {longest:.1f} s. The run has used {cores:.2f} cores."
+        f"{len(all_pages)} pages, the longest in {longest:.1f} s. The run has used {cores:.2f} cores."
     )
     problems += check_memory(megabytes, len(arguments.faults))
     if not (report := verify(deployment.url())).equal:
@@ -102,9 +99,9 @@ def run_in_namespaces(logs: Path) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="endurance-") as folder:
         command = [sys.executable, "-u", "-m", __package__, *sys.argv[1:], "--folder", folder]
-        with psutil.Popen([*_UNSHARE, *command], start_new_session=True) as process:
+        with psutil.Popen([*network.UNSHARE, *command], start_new_session=True) as process:
             try:
-                status = process.wait()
+                status = int(process.wait())
             except KeyboardInterrupt:
                 status = 130
                 for child in process.children():
@@ -117,8 +114,8 @@ def run_in_namespaces(logs: Path) -> int:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.endurance", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=30)
+    parser = argparse.ArgumentParser(prog="python -m tests.faults.endurance", description=__doc__)
+    parser.add_argument("--rounds", type=int, default=4, help="how often each fault comes")
     parser.add_argument(
         "--fault-seconds",
         type=float,
@@ -126,12 +123,13 @@ def main() -> int:
         help="how long each lasts; gunicorn kills a worker after 30",
     )
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=[*FAULTS])
-    parser.add_argument("--logs", type=Path, default=Path("benchmarks/results/endurance"))
+    parser.add_argument("--logs", type=Path, default=Path("build/endurance"))
     parser.add_argument("--folder", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    programs = (find_rqlited() or "rqlited", "haproxy", "ip", "ss", "iptables", "unshare")
-    if missing := [str(name) for name in programs if shutil.which(name) is None]:
-        parser.error(f"these programs are not on the PATH: {', '.join(missing)}")
+    if reason := network.find_obstacle():
+        parser.error(reason)
+    if find_rqlited() is None or HAPROXY is None:
+        parser.error("this needs rqlited and haproxy")
     is_inside = arguments.folder is not None and psutil.Process().pid == 1
     return run(arguments) if is_inside else run_in_namespaces(arguments.logs)
 

@@ -1,0 +1,40 @@
+"""Run a `System` in a process of its own, with the driver of any checkout.
+
+That process imports this module before it knows the checkout. So no import at the top may load the driver.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from multiprocessing import get_context
+from multiprocessing.managers import BaseManager
+from pathlib import Path
+from typing import Any
+
+
+def _make_system(url: str, tree: Path) -> object:
+    # The checkout has benchmarks and tests too. Those of this one are imported already, and stay.
+    import tests  # noqa: F401
+
+    sys.path.insert(0, str(tree))
+    import pyrqlite
+    from benchmarks.postgres.system import System
+
+    assert Path(pyrqlite.__file__).is_relative_to(tree), "another driver was imported too early"
+    return System(url)
+
+
+class _Manager(BaseManager):
+    """The process."""
+
+
+_Manager.register("System", _make_system)
+
+
+@contextmanager
+def running_system(url: str, tree: Path) -> Iterator[Any]:
+    """Yield a proxy with the methods of the `System` for this URL."""
+    with _Manager(ctx=get_context("spawn")) as manager:
+        yield manager.System(url, tree.resolve())
