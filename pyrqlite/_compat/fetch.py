@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from pyrqlite._compat.rewrite import add_value
 from pyrqlite._plan.alike import check_alike
 from pyrqlite._plan.clauses import has_subquery
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, layouts_of
 from pyrqlite._plan.overrides import operations_in
-from pyrqlite._plan.sandbox_plan import layouts_of
-from pyrqlite._plan.scans import Link, Scan, Scans, Scope, ScopeEntry
+from pyrqlite._plan.scans import Link, Scan, Scans
+from pyrqlite._plan.terms import Scope, ScopeEntry
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import DATE_FUNCTIONS
 from pyrqlite._sql.identifiers import quote_name
@@ -84,8 +84,8 @@ class _QueryScans(Scans):
             for part in tree.conjuncts(where)
             if self._is_for_server(part, scope)
         ]
-        if parts and source.scan is not None:
-            source.scan.condition = f"AS {quote_name(source.alias)} WHERE {' AND '.join(parts)}"
+        if parts and (scan := self._scan_of.get(source)) is not None:
+            scan.condition = f"AS {quote_name(source.alias)} WHERE {' AND '.join(parts)}"
 
     def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
         try:

@@ -1,8 +1,8 @@
-"""Find the values that a statement gives to columns, or compares them with."""
+"""Find the values that a statement gives to columns, and the names that it uses."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from pyrqlite._sql import tree
@@ -27,13 +27,6 @@ NULL = Operand(None)
 Cells = Mapping[str, Operand | None]
 
 
-class Equality(NamedTuple):
-    """A condition: the column equals one of these operands."""
-
-    column: Column
-    operands: Sequence[Operand]
-
-
 def operand_of(expression: tree.Node) -> Operand | None:
     """Return a placeholder, an integer, a text or NULL as an operand; None for any other expression."""
     match expression:
@@ -52,29 +45,6 @@ def column_of(expression: tree.Expression, table: Table, alias: str) -> Column |
         case tree.Reference(None, owner, name) if owner is None or owner.folded == alias:
             return table.rowid_column if table.is_rowid(name.text) else table.column(name.text)
     return None
-
-
-def equality_of(condition: tree.Expression, table: Table, alias: str) -> Equality | None:
-    """Return `column = value`, `value = column` or `column IN (value, ...)` as an equality; else None."""
-    match tree.unwrap(condition):
-        case tree.Binary(left, "=", right):
-            subject, values = (left, [right]) if operand_of(left) is None else (right, [left])
-        case tree.In(operand, is_negated=False, among=tree.Parentheses(items)):
-            subject, values = operand, items
-        case _:
-            return None
-    column = column_of(subject, table, alias)
-    operands = [each for each in map(operand_of, values) if each is not None]
-    if column is None or len(operands) < len(values):
-        return None
-    return Equality(column, operands)
-
-
-def equalities(where: tree.Expression | None, table: Table, alias: str) -> Iterator[Equality]:
-    """Yield the equalities that hold for each row that meets a condition."""
-    for condition in tree.conjuncts(where):
-        if (found := equality_of(condition, table, alias)) is not None:
-            yield found
 
 
 def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:

@@ -1,21 +1,39 @@
-"""The regions that change if the rows of a cover do."""
+"""The regions that change if the rows of a cover do.
+
+A row that enters a cover changes the region of one of its values. A row that changes or leaves changes only the
+region of its key. So the read set needs the keys of the rows. The workspace has fetched them. If the server runs a
+query, the key query finds them.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import product
+from math import prod
+from typing import NamedTuple
 
-from pyrqlite._plan.access import MOST_KEYS
+from pyrqlite._plan.clauses import Operand
 from pyrqlite._plan.covers import Cover, Layout, Row
-from pyrqlite._plan.regions import BUCKET_MASK, Partition, Region
+from pyrqlite._plan.regions import BUCKET_MASK, Partition, Region, bucket_sql, has_buckets
+from pyrqlite._plan.terms import Cell, ScopeEntry, Term, compare_unconverted, operands_of
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Table
 
+# If a statement or a cover has more rows, it gets the whole table.
+MOST_KEYS = 100
+
+
+def _partitions(layout: Layout, names: Collection[str]) -> Iterator[Partition]:
+    """Yield the partitions that need only the columns of these folded names; the finest first."""
+    partitions = filter(None, (layout.by_key, *layout.lookups))
+    return (each for each in partitions if {*each.names}.issubset(names))
+
+
+# Fetched covers
+
 
 def regions_of(layout: Layout, cover: Cover, rows: Sequence[Row]) -> set[Region]:
-    """Return the read set of a cover with these rows.
-
-    A row that enters it changes the region of one of its values. Any other change is one of a row's key region.
-    """
+    """Return the read set of a cover with these rows."""
     whole, key = {Region.whole_table(layout.name)}, layout.by_key
     if key is None or len(rows) > MOST_KEYS or not (partitions := _entrances(layout, key, cover)):
         return whole
@@ -31,14 +49,13 @@ def regions_of(layout: Layout, cover: Cover, rows: Sequence[Row]) -> set[Region]
 
 def _entrances(layout: Layout, key: Partition, cover: Cover) -> list[Partition]:
     """Return partitions of which one notes any row that enters a cover; none if a row may enter unnoted."""
-    columns = {*cover.columns}
-    if columns.issuperset(key.names):
+    if {*cover.columns}.issuperset(key.names):
         return [key]
     # A row may enter by an UPDATE of any one column. That of a key has unspecified rows.
     found: list[Partition] = []
-    unwatched = columns.difference(key.names)
-    for each in layout.lookups:
-        if columns.issuperset(each.names) and not (found and unwatched.isdisjoint(each.names)):
+    unwatched = {*cover.columns}.difference(key.names)
+    for each in _partitions(layout, cover.columns):
+        if not (found and unwatched.isdisjoint(each.names)):
             found.append(each)
             unwatched.difference_update(each.names)
     return [] if unwatched else found
@@ -64,3 +81,120 @@ def existence_of(layout: Layout, cover: Cover | None) -> set[Region]:
         number = key.bucket_of([cover.values[cover.columns.index(name)] for name in key.names])
     own = Region.vacated_keys(layout.name) if number is None else existence.region(number)
     return {existence.unspecified, own}
+
+
+# The covers of a statement that the server runs. Each table has those of its finest partition.
+
+
+class Match(NamedTuple):
+    """Covers: each column of a partition equals one of its operands."""
+
+    partition: Partition
+    operands: Sequence[Sequence[Operand]]
+
+    def buckets(self, values: Row) -> list[int] | None:
+        """Return the buckets of their rows for the values of a statement; None if they may be anywhere."""
+        found = []
+        for operands in product(*self.operands):
+            number = self.partition.bucket_of([each.value(values) for each in operands])
+            if number is None:
+                return None
+            found.append(number)
+        return found
+
+
+def match_of(entry: ScopeEntry, layout: Layout) -> Match | None:
+    """Return what the terms of a table say about its key, or else about a lookup."""
+    found = operands_of(entry.terms)
+    if (partition := next(_partitions(layout, found), None)) is None:
+        return None
+    operands = [found[name] for name in partition.names]
+    if len(operands) > 1 and prod(map(len, operands)) > BUCKET_MASK:
+        return None
+    return Match(partition, operands)
+
+
+class _KeyColumns(NamedTuple):
+    """Columns of the key query that give a region."""
+
+    partition: Partition
+    cells: Sequence[Cell]
+
+
+def key_query(
+    tables: Mapping[ScopeEntry, Layout], match: Match
+) -> tuple[str, tuple[Partition, ...]] | None:
+    """Return the key query, and the partitions of its columns; None if a table has no narrow regions.
+
+    `match` is that of the first table, and its operands are the parameters. The others follow by LEFT JOINs. So it
+    returns all rows that may take part, and the values that have no partner yet. If there are no partitions, the
+    statement itself has all keys, and the query is not needed.
+    """
+    (first, first_layout), *joined = tables.items()
+    columns = _missing_key(first, first_layout, match.partition)
+    clauses, earlier = [_sql_of_entry(first, first_layout)], [first]
+    for entry, layout in joined:
+        if (join := _join(entry, layout, earlier)) is None:
+            return None
+        clauses.append(join[0])
+        columns += join[1]
+        earlier.append(entry)
+    conditions = (
+        f"{_sql_of(Cell(first, first_layout.table, column))} IN ({','.join('?' * len(operands))})"
+        for column, operands in zip(match.partition.columns, match.operands, strict=True)
+    )
+    shown = (
+        _sql_of(cell) if cell.column is cell.table.rowid_column else bucket_sql(_sql_of(cell))
+        for each in columns
+        for cell in each.cells
+    )
+    text = (
+        f"SELECT {', '.join(shown)} FROM {' '.join(clauses)} "
+        f"WHERE {' AND '.join(conditions)} LIMIT {MOST_KEYS + 1}"
+    )
+    return text, tuple(each.partition for each in columns)
+
+
+def _join(
+    entry: ScopeEntry, layout: Layout, earlier: Sequence[ScopeEntry]
+) -> tuple[str, list[_KeyColumns]] | None:
+    """Return the JOIN and the columns that a table adds to the key query.
+
+    Return None unless the columns of its key or of a lookup equal columns of `earlier` tables.
+    """
+    if any(each.alias == entry.alias for each in earlier):
+        return None
+    partners, conditions = {}, {}
+    for term in entry.terms:
+        if (other := term.partner) and other.entry in earlier and _shares_buckets(term, other):
+            sides = [_sql_of(Cell(entry, layout.table, term.column)), _sql_of(other)]
+            partners[term.name] = other
+            conditions[term.name] = " = ".join(sides if term.is_on_left else sides[::-1])
+    if (partition := next(_partitions(layout, partners), None)) is None:
+        return None
+    joined = _KeyColumns(partition, [partners[name] for name in partition.names])
+    condition = " AND ".join(conditions[name] for name in partition.names)
+    clause = f"LEFT JOIN {_sql_of_entry(entry, layout)} ON {condition}"
+    return clause, [joined, *_missing_key(entry, layout, partition)]
+
+
+def _shares_buckets(term: Term, partner: Cell) -> bool:
+    """Return whether two columns are equal only if their values share a bucket."""
+    return compare_unconverted(term.column, partner.column) and has_buckets(
+        partner.table, partner.column
+    )
+
+
+def _missing_key(entry: ScopeEntry, layout: Layout, found_by: Partition) -> list[_KeyColumns]:
+    """Return the key of a table, unless its rows are found by that."""
+    if (key := layout.by_key) is None or found_by is key:
+        return []
+    return [_KeyColumns(key, [Cell(entry, layout.table, each) for each in key.columns])]
+
+
+def _sql_of_entry(entry: ScopeEntry, layout: Layout) -> str:
+    return f"{quote_name(layout.table.name)} {quote_name(entry.alias)}"
+
+
+def _sql_of(cell: Cell) -> str:
+    return f"{quote_name(cell.entry.alias)}.{quote_name(cell.column.name)}"

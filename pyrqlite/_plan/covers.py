@@ -12,7 +12,7 @@ from pyrqlite._plan.regions import key_partition, lookup_partitions
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.layout import one_line
-from pyrqlite._sql.schema import Index, Table
+from pyrqlite._sql.schema import Index, Schema, Table
 from pyrqlite.types import Value
 
 Row = Sequence[Value]
@@ -173,6 +173,24 @@ class Layout:
         sizes = [f"ifnull(octet_length({_strict(each.name)}),0)" for each in wide]
         # In one sum, more than 1,000 terms would be too deep for SQLite.
         return "+".join(f"({'+'.join(group)})" for group in _groups(sizes)) or "0"
+
+
+class Layouts(dict[str, Layout]):
+    """The layouts of a schema's tables, by folded names. A lookup raises NeedsServer for any other name."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._tables = schema.tables
+
+    def __missing__(self, name: str) -> Layout:
+        if name not in self._tables:
+            raise NeedsServer(f"{name} is not an ordinary table")
+        return self.setdefault(name, Layout(self._tables[name]))
+
+
+def layouts_of(schema: Schema) -> Layouts:
+    """Return the layouts that a schema keeps."""
+    layouts: Layouts = schema.keep(Layouts, schema)
+    return layouts
 
 
 def _groups(terms: Sequence[str]) -> list[Sequence[str]]:

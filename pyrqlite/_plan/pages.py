@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from pyrqlite._plan.terms import ScopeEntry, compare_alike, own_entries
 from pyrqlite._protocol.messages import Item, Result, first_error, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import sources_of
@@ -127,6 +128,7 @@ class _Source(NamedTuple):
 
     alias: str  # folded
     table: Table
+    fixed: set[Column]  # each has to equal a constant, or a column of an earlier table
 
     def column(self, value: tree.Node | None) -> Column | None:
         """Return the column of this table that an expression is. If its name is ambiguous, the query fails."""
@@ -146,7 +148,7 @@ def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) ->
     query = statement.tree
     if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
         return None
-    if not _is_row_by_row(query, select) or not (sources := _sources(select.from_, schema)):
+    if not _is_row_by_row(query, select) or not (sources := _sources(query, select.from_, schema)):
         return None
     first = sources[0]
     limit = _integer(query.limit.count, values) if query.limit else ALL
@@ -217,42 +219,32 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
     )
 
 
-def _sources(from_: tree.From, schema: Schema) -> list[_Source]:
+def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Source]:
     """Return the tables of FROM if each join finds at most one row; else none."""
-    found: list[_Source] = []
-    for entry in from_.sources:
-        if not isinstance(entry.relation, tree.Table) or not _JOINS.issuperset(entry.join):
+    if not all(_JOINS.issuperset(each.join) for each in from_.sources):
+        return []
+    entries, found = own_entries(query, schema), list[_Source]()
+    for place, entry in enumerate(entries):
+        if (table := entry.table) is None or table.kind != "table":
             return []
-        table = schema.tables.get(entry.relation.name.folded)
-        if table is None or table.kind != "table":
+        fixed = _fixed_columns(entry, table, entries[:place])
+        if found and not any(map(fixed.issuperset, _unique_keys(table))):
             return []
-        source = _Source((entry.alias or entry.relation.name).folded, table)
-        joined = _fixed_columns(entry.on, source, found)
-        if found and not any(joined.issuperset(key) for key in _unique_keys(table)):
-            return []
-        found.append(source)
+        found.append(_Source(entry.alias, table, fixed))
     return found
 
 
-def _fixed_columns(
-    condition: tree.Expression | None, source: _Source, earlier: Sequence[_Source] = ()
-) -> set[Column]:
-    """Return the columns that have to equal a constant, or a column of an earlier table that compares alike."""
-    found = set()
-    for part in tree.conjuncts(condition):
-        if not (isinstance(part, tree.Binary) and part.operator == "="):
-            continue
-        for own, value in ((part.left, part.right), (part.right, part.left)):
-            if (column := source.column(own)) is None:
-                continue
-            if isinstance(value, tree.Literal | tree.Parameter) or any(
-                other.affinity == column.affinity
-                and each.table.collation(other) == source.table.collation(column)
-                for each in earlier
-                if (other := each.column(value))
-            ):
-                found.add(column)
-    return found
+def _fixed_columns(entry: ScopeEntry, table: Table, earlier: Sequence[ScopeEntry]) -> set[Column]:
+    return {
+        term.column
+        for term in entry.terms
+        if term.is_constant
+        or (
+            (other := term.partner) is not None
+            and other.entry in earlier
+            and compare_alike(table, term.column, other.table, other.column)
+        )
+    }
 
 
 def _unique_keys(table: Table) -> Iterator[list[Column]]:
@@ -268,7 +260,7 @@ def _unique_keys(table: Table) -> Iterator[list[Column]]:
 
 def _key(query: tree.Query, select: tree.Select, source: _Source) -> list[Column]:
     """Return the columns that order the rows and tell them apart; none if there are no such columns."""
-    table, fixed = source.table, _fixed_columns(select.where, source)
+    table, fixed = source.table, source.fixed
     keys = [[each for each in key if each not in fixed] for key in _unique_keys(table)]
     directions = {term.direction or "ASC" for term in query.order}
     if not all(keys) or len(directions) > 1 or any(term.nulls for term in query.order):

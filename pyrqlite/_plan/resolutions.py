@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pyrqlite._plan.cascades import Change, changes_of, consequences, fired_by, own_changes
+from pyrqlite._plan.terms import is_found_by_key
 from pyrqlite._protocol.errors import is_built_in_message
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -99,21 +100,7 @@ def _fails_before_any_change(
             return False
     if isinstance(node, tree.Insert):
         return node.query is None and len(node.rows) <= 1
-    return _finds_one_row(node, table)
-
-
-def _finds_one_row(write: tree.Write, table: Table) -> bool:
-    if not isinstance(write, tree.Update | tree.Delete):
-        return False
-    fixed = set()
-    for condition in tree.conjuncts(write.where):
-        match condition:
-            case tree.Binary(
-                tree.Reference(_, owner, name), "=", tree.Literal() | tree.Parameter()
-            ):
-                if owner is None or owner.folded == fold(table.name):
-                    fixed.add(table.column(name.text))
-    return any(map(fixed.issuperset, table.keys))
+    return is_found_by_key(node, schema, needs_constants=True)
 
 
 # Constraints

@@ -17,7 +17,7 @@ from pyrqlite._plan.clauses import (
     inserted_rows,
     names_in,
 )
-from pyrqlite._plan.covers import Layout, NeedsServer, Row
+from pyrqlite._plan.covers import Layout, NeedsServer, Row, layouts_of
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
@@ -32,24 +32,6 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
-
-
-class Layouts(dict[str, Layout]):
-    """The layouts of a schema's tables, by folded names. A lookup raises NeedsServer for any other name."""
-
-    def __init__(self, schema: Schema) -> None:
-        self._tables = schema.tables
-
-    def __missing__(self, name: str) -> Layout:
-        if name not in self._tables:
-            raise NeedsServer(f"{name} is not an ordinary table")
-        return self.setdefault(name, Layout(self._tables[name]))
-
-
-def layouts_of(schema: Schema) -> Layouts:
-    """Return the layouts that a schema keeps."""
-    layouts: Layouts = schema.keep(Layouts, schema)
-    return layouts
 
 
 class Shows(enum.Enum):

@@ -6,7 +6,7 @@ statement's own conditions to them. So a condition that is not understood is sim
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -14,9 +14,10 @@ from pyrqlite._forks import cached_property
 from pyrqlite._plan.alike import check_alike
 from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row
+from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import ROWID_NAMES, Column, Schema, Table
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.splice import Edit, splice
 
 _TABLE_FUNCTIONS = ("json_each", "json_tree")
@@ -80,56 +81,6 @@ class Scan:
         return Cover(self.layout.name, key, found) if is_plain else None
 
 
-def compare_alike(table: Table, column: Column, other_table: Table, other: Column) -> bool:
-    """Return whether two columns are equal exactly if one equals the other's value as a parameter."""
-    affinities = {column.affinity, other.affinity}
-    is_unconverted = len(affinities) == 1 or affinities.isdisjoint(("TEXT", "BLOB"))
-    # In a STRICT table, ANY has no affinity in spite of its name.
-    has_any = "any" in (fold(column.declared_type), fold(other.declared_type))
-    return (
-        is_unconverted and not has_any and table.collation(column) == other_table.collation(other)
-    )
-
-
-class ScopeEntry(NamedTuple):
-    """An entry of FROM. With neither `table` nor `constants`, its columns are not known."""
-
-    alias: str
-    table: Table | None = None
-    scan: Scan | None = None  # None for NEW and OLD
-    constants: Mapping[str, Operand] | None = None  # for (SELECT ? AS x)
-
-
-class Scope(NamedTuple):
-    """What the names in one SELECT or write can mean."""
-
-    sources: Sequence[ScopeEntry]
-    outer: Scope | None = None
-    aliases: frozenset[str] = frozenset()  # of result columns
-
-    def resolve(self, expression: tree.Expression) -> tuple[ScopeEntry, Column] | Operand | None:
-        """Return the column or the value that an expression is; None if that is not certain."""
-        reference = tree.unwrap(expression)
-        if not isinstance(reference, tree.Reference):
-            return operand_of(reference)
-        name, owner = reference.name.folded, reference.table
-        if owner is None:
-            sources = [each for each in self.sources if each.scan or not each.table]
-        else:
-            sources = [each for each in self.sources if each.alias == owner.folded]
-        for source in sources:
-            if source.constants and name in source.constants:
-                return source.constants[name]
-            if source.table and (column := source.table.column(name)):
-                return source, column
-        if name in ROWID_NAMES and len(sources) == 1 and (table := sources[0].table):
-            return (sources[0], table.rowid_column) if table.rowid_column else None
-        may_be_here = name in (*self.aliases, *ROWID_NAMES) or any(
-            not each.table for each in sources
-        )
-        return None if self.outer is None or may_be_here else self.outer.resolve(reference)
-
-
 class Scans:
     """The scans of a statement, or of a part of a trigger. Raises NeedsServer if it cannot run locally.
 
@@ -154,9 +105,10 @@ class Scans:
         # A subquery may have another result if the rows are found in another order.
         self.depends_on_order = False
         self._root = node
+        self._scan_of: dict[ScopeEntry, Scan] = {}
         self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
         self._check(node)
-        rows = [ScopeEntry(name, fired_on) for name in ("new", "old")]
+        rows = [ScopeEntry(name, fired_on, is_trigger_row=True) for name in ("new", "old")]
         self._visit(node, Scope(rows) if fired_on else None)
         self._check_rowids(node, fired_on)
 
@@ -178,7 +130,7 @@ class Scans:
                     self._query(query, scope, is_set=True)
                     waiting.append(operand)
                 case tree.Table():
-                    self._join([self._source(node, None)], [], None)
+                    self._join([self._source(node, None)])
                     waiting += node.children()
                 case tree.With() | tree.Upsert() | tree.Returning() if scope is not None:
                     self._visit(node, None)  # their names do not mean the rows of this scope
@@ -200,7 +152,8 @@ class Scans:
                 continue
             sources = self._select(core, scope)
             is_single = all(
-                each.constants or (each.scan and each.scan.is_single) for each in sources
+                each.constants or ((scan := self._scan_of.get(each)) and scan.is_single)
+                for each in sources
             )
             is_plain = not core.group and not any(each.has(tree.Call) for each in core.columns)
             is_whole_set = is_set and is_plain and (may_limit or query.limit is None)
@@ -211,17 +164,8 @@ class Scans:
     def _select(self, select: tree.Select, outer: Scope | None) -> list[ScopeEntry]:
         entries = select.from_.sources if select.from_ else []
         sources = [self._source(entry.relation, entry.alias) for entry in entries]
-        columns = (each for each in select.columns if isinstance(each, tree.ResultColumn))
-        scope = Scope(
-            sources, outer, frozenset(each.alias.folded for each in columns if each.alias)
-        )
-        conditions = [(select.where, sources)]
-        for entry, source in zip(entries, sources, strict=True):
-            # The ON of a LEFT JOIN removes no rows of the tables before it.
-            conditions.append((entry.on, [source] if "LEFT" in entry.join else sources))
-        if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in entries):
-            conditions, scope = [], Scope([ScopeEntry("")])
-        self._join(sources, conditions, scope)
+        scope = scope_of_select(select, sources, outer)
+        self._join(sources)
         if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
             self._add_condition(sources[0], select.where, scope)
         inner: list[tree.Node | None] = [
@@ -239,11 +183,10 @@ class Scans:
         if write.limit or (isinstance(write, tree.Update) and write.from_):
             raise NeedsServer("its effect may depend on the order of rows")
         scan = self.target = Scan(self._layout(write.target.name.folded))
-        source = ScopeEntry(
-            (write.target.alias or write.target.name).folded, scan.layout.table, scan
-        )
+        source = self._entry((write.target.alias or write.target.name).folded, scan)
         scope = Scope([source], outer)
-        self._join([source], [(write.where, [source])], scope)
+        scope.add_terms(write.where, [source])
+        self._join([source])
         self._add_condition(source, write.where, scope)
         for node in write.children():
             self._visit(node, scope)
@@ -268,64 +211,49 @@ class Scans:
         if name in self._common:  # either may be meant
             self.all.append(scan)
             return opaque
-        return ScopeEntry(opaque.alias, scan.layout.table, scan)
+        return self._entry(opaque.alias, scan)
+
+    def _entry(self, alias: str, scan: Scan) -> ScopeEntry:
+        entry = ScopeEntry(alias, scan.layout.table)
+        self._scan_of[entry] = scan
+        return entry
 
     # Terms
 
-    def _join(
-        self,
-        sources: Sequence[ScopeEntry],
-        conditions: Sequence[tuple[tree.Expression | None, Sequence[ScopeEntry]]],
-        scope: Scope | None,
-    ) -> None:
-        """Add the scans of a FROM clause. Each condition comes with the sources whose rows it limits."""
-        equalities = [
-            (limited, subject, values)
-            for condition, limited in conditions
-            for subject, values in _equalities(condition)
-        ]
-        waiting = [source.scan for source in sources if source.scan]
+    def _join(self, sources: Sequence[ScopeEntry]) -> None:
+        """Add the scans of a FROM clause."""
+        waiting = {self._scan_of[each]: each.terms for each in sources if each in self._scan_of}
         while waiting:
-            for limited, subject, values in equalities:
-                assert scope is not None
-                match scope.resolve(subject):
-                    case (ScopeEntry(scan=Scan() as scan) as source, Column() as column):
-                        if scan in waiting and source in limited:
-                            self._add_term(scan, column, [*map(scope.resolve, values)])
+            for scan, terms in waiting.items():
+                for term in terms:
+                    self._add_term(scan, term)
             # The narrowest table leads to the rows of the others.
             best = max(waiting, key=lambda scan: (scan.key is not None, len(scan.terms)))
             if (key := best.key) is not None:
                 best.terms = {name: best.terms[name] for name in key}
-            waiting.remove(best)
+            del waiting[best]
             self.all.append(best)
 
-    def _add_term(
-        self,
-        scan: Scan,
-        column: Column,
-        values: Sequence[tuple[ScopeEntry, Column] | Operand | None],
-    ) -> None:
-        name = fold(column.name)
-        if name in scan.terms:
+    def _add_term(self, scan: Scan, term: Term) -> None:
+        if (name := term.name) in scan.terms:
             return
-        operands = [each for each in values if isinstance(each, Operand)]
-        match values:
-            case _ if len(operands) == len(values):
-                scan.terms[name] = operands
-            case [(ScopeEntry(table=Table() as table) as source, Column() as other)]:
-                if not compare_alike(scan.layout.table, column, table, other):
-                    return
-                if source.scan is None:
-                    self.arguments.append(f"{source.alias}.{quote_name(other.name)}")
-                    scan.terms[name] = [Operand(len(self.arguments))]
-                elif source.scan in self.all:
-                    scan.terms[name] = Link(source.scan, fold(other.name))
+        if term.operands is not None:
+            scan.terms[name] = term.operands
+        elif term.partner is not None:
+            source, table, other = term.partner
+            if not compare_alike(scan.layout.table, term.column, table, other):
+                return
+            if source.is_trigger_row:
+                self.arguments.append(f"{source.alias}.{quote_name(other.name)}")
+                scan.terms[name] = [Operand(len(self.arguments))]
+            elif self._scan_of[source] in self.all:
+                scan.terms[name] = Link(self._scan_of[source], fold(other.name))
 
     def _add_condition(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
         """Let the server apply all of a WHERE clause, if that has more than terms and can stand alone."""
-        scan = source.scan
+        scan = self._scan_of.get(source)
         if where is None or scan is None or scan.key or scope.outer or has_subquery(where):
             return
         if len([*tree.conjuncts(where)]) == len(scan.terms):
@@ -353,19 +281,6 @@ class Scans:
         for table in filter(None, tables):
             if table.rowid_column is None and any(map(table.is_rowid, names)):
                 raise NeedsServer(f"it uses the rowid of {table.name}, which is not a column")
-
-
-def _equalities(
-    condition: tree.Expression | None,
-) -> Iterator[tuple[tree.Expression, Sequence[tree.Expression]]]:
-    """Yield each expression that has to equal one of some others. None of them holds for NULL."""
-    for part in tree.conjuncts(condition):
-        match part:
-            case tree.Binary(left, "=", right):
-                yield left, [right]
-                yield right, [left]
-            case tree.In(operand, False, tree.Parentheses(items)):
-                yield operand, items
 
 
 def _constants(query: tree.Query) -> dict[str, Operand] | None:

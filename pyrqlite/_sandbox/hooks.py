@@ -15,7 +15,8 @@ from typing import NamedTuple
 from pyrqlite._plan.clauses import Operand
 from pyrqlite._plan.covers import Layout, NeedsServer
 from pyrqlite._plan.sandbox_writes import PARTIAL_RESOLUTIONS, check_write, is_search_index
-from pyrqlite._plan.scans import Scan, Scans, compare_alike
+from pyrqlite._plan.scans import Scan, Scans
+from pyrqlite._plan.terms import compare_alike
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text

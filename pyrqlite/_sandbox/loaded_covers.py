@@ -9,9 +9,8 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, layouts_of
 from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES
-from pyrqlite._plan.sandbox_plan import layouts_of
 from pyrqlite._plan.scans import Link, Scan
 from pyrqlite._sandbox.attempt import Attempt
 from pyrqlite._sandbox.ddl import Effect

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 import apsw
 
 from pyrqlite._plan import alike
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, SandboxLost
-from pyrqlite._plan.sandbox_plan import Shows, WorkspacePlan, layouts_of
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, SandboxLost, layouts_of
+from pyrqlite._plan.sandbox_plan import Shows, WorkspacePlan
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._sandbox import hooks
 from pyrqlite._sandbox.attempt import Attempt, ClockReadings

@@ -403,24 +403,6 @@ class Table:
                     found.append(key)
         return tuple(found)
 
-    def is_found_by_key(self, statement: Statement) -> bool:
-        """Return whether the WHERE clause of a statement compares a key of this table with a value."""
-        match statement.tree:
-            case (
-                tree.Update(where=where)
-                | tree.Delete(where=where)
-                | tree.Query(select=tree.Select(where=where))
-            ):
-                compared = {*map(self._compared_column, tree.conjuncts(where))}
-                return any(map(compared.issuperset, self.keys))
-        return False
-
-    def _compared_column(self, condition: tree.Expression) -> Column | None:
-        match condition:
-            case tree.Binary(tree.Reference(name=name), "="):
-                return self.column(name.text)
-        return None
-
     @property
     def insertable(self) -> tuple[Column, ...]:
         """The columns that an INSERT without a list of columns fills."""

@@ -10,9 +10,8 @@ from pyrqlite._database import versions
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import CallOptions, Session, send_query
 from pyrqlite._plan.access import NO_ACCESS
-from pyrqlite._plan.covers import Cover, Layout, Limits, NeedsServer, Row
+from pyrqlite._plan.covers import Cover, Layout, Limits, NeedsServer, Row, layouts_of
 from pyrqlite._plan.families import Family, families_of
-from pyrqlite._plan.sandbox_plan import layouts_of
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.answers import take_probe

@@ -6,8 +6,9 @@ no lock (`deferred_copies.py`). One that also reads or fills its table would con
 
 from __future__ import annotations
 
-from pyrqlite._plan.clauses import equalities, names_in
+from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.plan import Plan
+from pyrqlite._plan.terms import own_entries
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
@@ -55,7 +56,6 @@ def _is_by_key(plan: Plan) -> bool:
     update = plan.statement.tree
     if not isinstance(update, tree.Update) or plan.schema is None:
         return False
-    name = update.target.name.folded
-    if (table := plan.schema.tables.get(name)) is None or not table.primary_key:
-        return False
-    return {each.column for each in equalities(update.where, table, name)} >= {*table.primary_key}
+    [target] = own_entries(update, plan.schema)
+    key = {*target.table.primary_key} if target.table else set()
+    return bool(key) and key <= {each.column for each in target.terms if each.operands is not None}

@@ -9,6 +9,7 @@ from pyrqlite._plan.cascades import fired_triggers, writes_of
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
 from pyrqlite._plan.determinism.ties import depends_on_order, find_ties, has_limit
+from pyrqlite._plan.terms import is_found_by_key
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
 from pyrqlite._sql.identifiers import fold
@@ -110,7 +111,7 @@ def _causes_in(write: tree.Write, schema: Schema) -> Iterator[Cause]:
         case tree.Update():
             if write.from_:
                 yield _cause("from", target)
-            if table and _moves_unique_values(write, table) and not _compares_key(write, table):
+            if table and _moves_unique_values(write, table) and not is_found_by_key(write, schema):
                 yield _cause("steps", target)
     if None in find_ties(write, schema):
         yield _cause("ties", target)
@@ -191,18 +192,6 @@ def _moves_unique_values(update: tree.Update, table: Table) -> bool:
             if operators & {"+", "-"}:
                 return True
     return False
-
-
-def _compares_key(update: tree.Update, table: Table) -> bool:
-    """Return whether WHERE compares all columns of a key with a value."""
-    compared = set()
-    for condition in tree.conjuncts(update.where):
-        match condition:
-            case tree.Binary(tree.Reference(name=name), "=") | tree.Binary(
-                _, "=", tree.Reference(name=name)
-            ):
-                compared.add(name.folded)
-    return any(all(fold(column.name) in compared for column in key) for key in table.keys)
 
 
 def _of_rowids(names: set[str], schema: Schema) -> Iterator[Cause]:

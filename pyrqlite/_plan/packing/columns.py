@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pyrqlite._plan.terms import is_found_by_key
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
@@ -123,7 +124,7 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
         outputs.append(output)
         described.append((entry.alias.text if entry.alias else output.name, output.declared_type))
     # If the query finds many rows in spite of the key, that form only takes longer.
-    is_by_key = len(tables) == 1 and tables[0][1].is_found_by_key(statement)
+    is_by_key = bool(tables) and is_found_by_key(statement.tree, schema)
     return ResultColumns(
         described,
         tuple(output.packing for output in outputs),

@@ -11,8 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import access, regions
-from pyrqlite._plan.access import DEFINITION, MOST_KEYS, UNKNOWN, Access
+from pyrqlite._plan import access, cover_regions, regions
+from pyrqlite._plan.access import DEFINITION, UNKNOWN, Access
+from pyrqlite._plan.cover_regions import MOST_KEYS
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._sql.statement import parse
@@ -217,7 +218,7 @@ def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
 
 
 def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, object]:
-    join = access._join
+    join = cover_regions._join
     return "_join", lambda *given: (found := join(*given)) and change(*found)
 
 
@@ -228,14 +229,14 @@ JOIN_SABOTAGES = {
         lambda text, cells: (text.replace("LEFT", ""), cells)
     ),
     "the collation": _changed_join(lambda text, cells: (f"{text} COLLATE BINARY", cells)),
-    "the affinity": ("_compares_unchanged", lambda *_: True),
+    "the affinity": ("_shares_buckets", lambda *_: True),
 }
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
 def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(access, *JOIN_SABOTAGES[left_out])
+    monkeypatch.setattr(cover_regions, *JOIN_SABOTAGES[left_out])
     with pytest.raises(AssertionError, match="JOIN"):
         all(map(check_joins, range(1000)))
 

@@ -9,10 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan import access, cover_regions, regions
-from pyrqlite._plan.covers import Cover
+from pyrqlite._plan.covers import Cover, layouts_of
 from pyrqlite._plan.footprint import Footprints
 from pyrqlite._plan.plan import access_of
-from pyrqlite._plan.sandbox_plan import layouts_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.properties import examples

@@ -6,7 +6,7 @@ import apsw
 
 from pyrqlite._plan.covers import Cover
 from pyrqlite._plan.plan import plan
-from pyrqlite._plan.sandbox_plan import layouts_of
+from pyrqlite._plan.covers import layouts_of
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._sandbox.attempt import Attempt
 from pyrqlite._sandbox.sandbox import Sandbox
