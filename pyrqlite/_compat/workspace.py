@@ -21,12 +21,13 @@ from pyrqlite._engine.settings import apply_settings
 from pyrqlite._forks import fork_barrier
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.ordinary import with_views
 from pyrqlite._plan.overrides import operations_in, used_override
 from pyrqlite._plan.packing.read import check_texts
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import bind_stored
-from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
 from pyrqlite._transaction.fetch import fetch_statement, rows_in_value
@@ -109,20 +110,13 @@ def _first_of(names: frozenset[str], statement: Statement, schema: Schema) -> st
     """Return one of these operations that a statement uses, also by its views, columns and triggers."""
     if statement.kind is StatementKind.WRITE:
         return used_override(plan(statement, schema), names)
-    used = _in_columns(statement, schema).union(*map(operations_in, _with_views(statement, schema)))
+    used = _in_columns(statement, schema).union(*map(operations_in, with_views(statement, schema)))
     return min(names & used, default=None)
-
-
-def _with_views(query: Statement, schema: Schema) -> list[tree.Node]:
-    def views_in(node: tree.Node) -> list[tree.Node]:
-        return [view.definition for view in map(schema.view, names_in(node)) if view]
-
-    return reachable([query.tree], views_in)
 
 
 def _in_columns(query: Statement, schema: Schema) -> set[str]:
     """Return the collations of a query's tables, and the operations in their generated columns."""
-    names = {name for node in _with_views(query, schema) for name in names_in(node)}
+    names = {name for node in with_views(query, schema) for name in names_in(node)}
     nodes = (
         node
         for table in filter(None, map(schema.table, names))

@@ -94,13 +94,6 @@ def fired_by(schema: Schema, change: Change) -> Iterator[Trigger]:
             yield trigger
 
 
-def fired_triggers(write: tree.Write, schema: Schema) -> list[Trigger]:
-    """Return the triggers that a write may fire: directly, through other triggers, and through foreign keys."""
-    changes = consequences(schema, changes_of(write)) if schema.triggers else []
-    fired = {each.name: each for change in changes for each in fired_by(schema, change)}
-    return [*fired.values()]
-
-
 def writes_of(trigger: Trigger) -> list[tree.Write]:
     """Return the writes of a trigger in their order; none if the grammar does not know it."""
     body = trigger.definition.body if isinstance(trigger.definition, tree.CreateTrigger) else []

@@ -7,14 +7,16 @@ has no hash function, so the texts themselves are sent: only those of the tables
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import NamedTuple
 
+from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.footprint import reach
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.references import ActionSearch
-from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema, reachable
+from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema
 from pyrqlite._sql.statement import Statement
 
 # It stands for bytes that are not UTF-8, so such a text is never equal to the stored one.
@@ -35,26 +37,15 @@ def used_names(statement: Statement, schema: Schema, written: frozenset[str]) ->
 
     `written` are the tables that it writes. Its own target counts even if the schema lacks it.
     """
-
-    def named_in(node: tree.Node) -> set[str]:
-        names = {name.folded for name in node.walk(tree.Name)}
-        return {name for name in names if name in schema.tables or name in schema.views}
-
-    def neighbours(name: str) -> Iterator[str]:
-        if name in schema.views:
-            yield from named_in(schema.views[name].definition)
-        for trigger in schema.triggers_on(name):
-            yield from named_in(trigger.definition)
-
     node = statement.tree
-    start = named_in(node) | (written & schema.tables.keys())
+    named = names_in(node).union(*map(names_in, reach(statement, schema).definitions))
+    found = {name for name in named | written if name in schema.tables or name in schema.views}
     if isinstance(node, tree.Write):
-        start.add(node.target.name.folded)
+        found.add(node.target.name.folded)
     elif isinstance(node, tree.AlterTable):
-        start.add(node.name.folded)
+        found.add(node.name.folded)
     elif isinstance(node, tree.Pragma) and node.name.folded == "foreign_key_check":
-        start |= {fold(node.argument or "")} & schema.tables.keys()
-    found = reachable(start, neighbours)
+        found |= {fold(node.argument or "")} & schema.tables.keys()
     return frozenset(name for name in found if not name.startswith(("sqlite_", INTERNAL_PREFIX)))
 
 

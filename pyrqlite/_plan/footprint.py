@@ -1,4 +1,4 @@
-"""Find the tables that a statement reads and writes.
+"""Find the tables that a statement reads and writes, and the views and triggers that take part.
 
 SQLite itself reports them: it compiles the statement for an empty copy of the schema, and calls an authorizer for
 each action, also for those of views, triggers and foreign keys.
@@ -7,17 +7,31 @@ each action, also for those of views, triggers and foreign keys.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
 
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.cascades import consequences, fired_by, own_changes
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.pragma import CHECKING_TABLES
-from pyrqlite._sql.schema import Schema, reachable
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.schema import Schema, Trigger, View, reachable
+from pyrqlite._sql.statement import Statement, StatementKind
+
+
+class Reach(NamedTuple):
+    """The views and triggers that a statement may run: directly, through each other, and through foreign keys."""
+
+    views: Sequence[View] = ()
+    triggers: Sequence[Trigger] = ()
+
+    @property
+    def definitions(self) -> list[tree.Node]:
+        """Their trees."""
+        return [each.definition for group in (self.views, self.triggers) for each in group]
 
 
 class Footprint(NamedTuple):
@@ -30,6 +44,7 @@ class Footprint(NamedTuple):
     rekeyed: frozenset[str]  # the tables whose rowids it sets, or into which a trigger inserts
     deleted: frozenset[str]  # the tables of a DELETE
     vacated: frozenset[str]  # the tables in which a row may be deleted, or lose a unique value
+    reach: Reach
 
 
 class _Action(NamedTuple):
@@ -59,6 +74,11 @@ class Footprints:
     def __init__(self, schema: Schema) -> None:
         with_lock(self)
         self._tables, self._views, self._triggers = schema.tables, schema.views, schema.triggers
+        self._trigger_named = {
+            fold(each.name): each for on in self._triggers.values() for each in on
+        }
+        # Several parts of a plan ask for the same statement.
+        self._found = WeakKeyDictionary[Statement, Footprint | None]()
         self._enforces_foreign_keys = schema.enforces_foreign_keys
         self._tracked = schema.tracked
         self._copy = copy_schema(schema)
@@ -76,13 +96,20 @@ class Footprints:
     def find(self, statement: Statement) -> Footprint | None:
         """Return the footprint of a statement; None if this SQLite cannot tell it."""
         with self._lock:
-            actions = self._compile(statement.text)
-        if actions is None:
+            if statement not in self._found:
+                self._found[statement] = self._find(statement)
+            return self._found[statement]
+
+    def _find(self, statement: Statement) -> Footprint | None:
+        if (actions := self._compile(statement.text)) is None:
             return None
+        found = self._reach(actions)
         writes = [each for each in actions if each.is_write]
         written = {each.table for each in writes}
         read = {each.table for each in actions if each.verb == "READ"}
-        read |= self._unreported(statement.tree, written)
+        nodes = [statement.tree, *found.definitions]
+        if any(map(hides_reads, nodes)):
+            read = read.union(*map(names_in, nodes))
         read |= {source for name in read for source in self._sources(name)}
         if isinstance(statement.tree, tree.Query):
             read |= {writer for name in read for writer in self._tracked_writers(name)}
@@ -97,8 +124,30 @@ class Footprints:
             is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
             rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
             deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
-            vacated=self._vacated(statement.tree, writes),
+            vacated=self._vacated(statement.tree, found.triggers, writes),
+            reach=self._without_recursion(statement, found),
         )
+
+    def _reach(self, actions: Sequence[_Action]) -> Reach:
+        inside = dict.fromkeys(fold(each.inside) for each in actions if each.inside is not None)
+        named = inside | dict.fromkeys(each.table for each in actions if each.is_write)
+        return Reach(
+            [*filter(None, map(self._views.get, named))],
+            [*filter(None, map(self._trigger_named.get, inside))],
+        )
+
+    def _without_recursion(self, statement: Statement, found: Reach) -> Reach:
+        """Return what runs on a server with its own settings: the rows that REPLACE deletes fire no triggers."""
+        if statement.verb == "DELETE" or not any(
+            each.fires_on("DELETE") for each in found.triggers
+        ):
+            return found
+        try:
+            self._copy.connection.pragma("recursive_triggers", False)
+            actions = self._compile(statement.text)
+        finally:
+            self._copy.connection.pragma("recursive_triggers", True)
+        return found if actions is None else self._reach(actions)
 
     def read_columns(self, statement: Statement) -> set[tuple[str, str]] | None:
         """Return the tables and columns that a statement reads, without its triggers."""
@@ -124,9 +173,11 @@ class Footprints:
             return None
         return {each.table for each in Counter(enforced) - Counter(ignored) if each.is_write}
 
-    def _vacated(self, node: tree.Node, writes: list[_Action]) -> frozenset[str]:
+    def _vacated(
+        self, node: tree.Node, fired: Sequence[Trigger], writes: list[_Action]
+    ) -> frozenset[str]:
         written = frozenset(each.table for each in writes)
-        triggers = [each.definition for name in written for each in self._triggers.get(name, ())]
+        triggers = [each.definition for each in fired]
         for step in (node, *triggers, *(step for each in triggers for step in each.children())):
             replaces = isinstance(step, tree.Write) and step.resolution == "REPLACE"
             if replaces or isinstance(step, tree.Unknown):
@@ -158,19 +209,6 @@ class Footprints:
         if any(each.is_write and each.table in self._opaque for each in self._actions):
             return None
         return [*self._actions]
-
-    def _unreported(self, node: tree.Node, written: set[str]) -> set[str]:
-        """Return all names in a statement, its triggers and its views, if SQLite may not report all their reads."""
-        triggers = [each.definition for name in written for each in self._triggers.get(name, ())]
-        nodes = reachable([node, *triggers], self._views_in)
-        if not any(map(hides_reads, nodes)):
-            return set()
-        return {name for each in nodes for name in names_in(each)}
-
-    def _views_in(self, node: tree.Node) -> list[tree.Node]:
-        if not self._views:
-            return []
-        return [self._views[name].definition for name in names_in(node) if name in self._views]
 
     def _sources(self, name: str) -> Iterable[str]:
         """Return the tables that a table depends on without an action that SQLite reports."""
@@ -239,6 +277,40 @@ def _recorder(actions: list[_Action]) -> Callable[..., int]:
 def footprint(statement: Statement, schema: Schema) -> Footprint | None:
     """Return the footprint of a statement for this schema; None if SQLite cannot tell it."""
     return _footprints(schema).find(statement)
+
+
+def reach(statement: Statement, schema: Schema | None) -> Reach:
+    """Return the views and triggers of a statement. If SQLite cannot tell them, those to which its text leads."""
+    if schema is None or not (schema.views or schema.triggers):
+        return Reach()
+    has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
+    if has_rows and (found := footprint(statement, schema)) is not None:
+        return found.reach
+    changes = [] if statement.kind is StatementKind.READ else own_changes(statement, schema)
+    fired = (each for change in consequences(schema, changes) for each in fired_by(schema, change))
+    triggers = [*dict.fromkeys(fired)]
+    nodes = [statement.tree, *(each.definition for each in triggers)]
+    return Reach(views_in(nodes, schema), triggers)
+
+
+def views_in(nodes: Iterable[tree.Node], schema: Schema) -> list[View]:
+    """Return the views that some SQL may use, by their names. It need not be a statement that SQLite compiles."""
+
+    def named(node: tree.Node) -> Iterator[View]:
+        return filter(None, map(schema.views.get, sorted(relations_in(node))))
+
+    if not schema.views:
+        return []
+    start = [view for node in nodes for view in named(node)]
+    return reachable(start, lambda view: named(view.definition))
+
+
+def relations_in(node: tree.Node) -> set[str]:
+    """Return the folded names that some SQL may use for tables and views."""
+    if isinstance(node, tree.Unknown):
+        return names_in(node)
+    uses = (each for each in node.walk(tree.Node) if isinstance(each, tree.Table | tree.Target))
+    return {each.name.folded for each in uses}
 
 
 def read_columns(statement: Statement, schema: Schema) -> set[tuple[str, str]] | None:

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pyrqlite._plan.alike import compared
-from pyrqlite._plan.cascades import fired_triggers
 from pyrqlite._plan.covers import NeedsServer, Row
+from pyrqlite._plan.footprint import reach
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
 
 _TAKE_TEXTS = words(
     """
@@ -30,10 +31,10 @@ _REASON = "the server's SQLite writes a REAL as another text"
 
 
 def check_for_old_server(
-    node: tree.Node, schema: Schema, names: frozenset[str], rows: Sequence[Row]
+    statement: Statement, schema: Schema, names: frozenset[str], rows: Sequence[Row]
 ) -> None:
     """Raise NeedsServer if a statement, which uses these tables and views, may differ for these values."""
-    numbers = schema.keep(_Conversions, node, schema, names).parameters
+    numbers = schema.keep(_Conversions, statement, schema, names).parameters
     if any(type(row[number - 1]) is float for number in numbers for row in rows):
         raise NeedsServer(_REASON)
 
@@ -44,15 +45,13 @@ class _Conversions:
     A name stands for all columns that have it, in any table of the statement.
     """
 
-    def __init__(self, node: tree.Node, schema: Schema, names: frozenset[str]) -> None:
+    def __init__(self, statement: Statement, schema: Schema, names: frozenset[str]) -> None:
         self.parameters: set[int] = set()
         self._schema = schema
         tables = [table for table in map(schema.table, names) if table and table.kind == "table"]
-        roots = [node, *(view.definition for view in map(schema.view, names) if view)]
+        roots = [statement.tree, *reach(statement, schema).definitions]
         for table in tables:
             roots += [table.definition, *filter(None, (each.definition for each in table.indexes))]
-        if isinstance(node, tree.Write):
-            roots += [trigger.definition for trigger in fired_triggers(node, schema)]
         nodes = [each for root in roots for each in root.walk(tree.Node)]
         self._texts, rowids, others = set[str](), set[str](), set[str]()
         for table in tables:

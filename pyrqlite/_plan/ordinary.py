@@ -6,14 +6,13 @@ what nobody has thought of is not on it, and the commit replays its transaction.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from pyrqlite._plan.access import Access
-from pyrqlite._plan.clauses import has_subquery, names_in, uses_implicit_rowid
+from pyrqlite._plan.clauses import has_subquery, uses_implicit_rowid
+from pyrqlite._plan.footprint import reach
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.pragma import shows_connection
-from pyrqlite._sql.schema import Schema, Table, reachable, written_table
+from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import Statement
 
 # fmt: off
@@ -77,20 +76,19 @@ def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
     return None if insert.query or may_skip_rows or shows_other_rows else table
 
 
-def is_volatile(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+def is_volatile(statement: Statement, schema: Schema | None) -> bool:
     """Return whether a statement may show or store something else each time, although the data are the same.
 
     The driver cannot put constants into views and triggers, nor into the defaults that triggers use.
     """
+    root = statement.tree
     if not isinstance(root, tree.Query | tree.Write | tree.CreateTableAs | tree.Unknown):
         return False
-    nodes: list[tree.Node] = [root]
+    found = reach(statement, schema)
+    reached = [root, *found.definitions]
     if schema is not None:
-        written = access.written if access.has_known_tables else schema.triggers
-        for trigger in (each for name in written for each in schema.triggers.get(name, ())):
-            tables = filter(None, map(schema.table, trigger.inserts))
-            nodes += [trigger.definition, *(table.definition for table in tables)]
-    reached = with_views(nodes, schema)
+        inserted = (name for trigger in found.triggers for name in trigger.inserts)
+        reached += [table.definition for table in filter(None, map(schema.table, inserted))]
     if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Source.RANDOM:
         return True  # all other calls in its own text become constants
     return any(sources_of(node) & _VOLATILE for node in reached if node is not root) or any(
@@ -112,27 +110,23 @@ def steady_table(root: tree.Node, schema: Schema | None, access: Access) -> str 
     return None if is_rewritten or root.has(tree.Table) or name in schema.views else name
 
 
-def shows_implicit_rowid(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+def shows_implicit_rowid(statement: Statement, schema: Schema | None, access: Access) -> bool:
     """Return whether a statement or its views may use a rowid that is not a column."""
     return schema is not None and any(
         table.kind == "table" and uses_implicit_rowid(node, table)
         for table in filter(None, map(schema.table, access.tables))
-        for node in with_views([root], schema)
+        for node in with_views(statement, schema)
     )
 
 
-def promises_order(root: tree.Node, schema: Schema | None) -> bool:
+def promises_order(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
     return any(
         node.has(tree.OrderingTerm) or isinstance(node, tree.Unknown)
-        for node in with_views([root], schema)
+        for node in with_views(statement, schema)
     )
 
 
-def with_views(nodes: Sequence[tree.Node], schema: Schema | None) -> Sequence[tree.Node]:
-    """Return these nodes, and the definitions of the views that they may use."""
-    if schema is None or not (views := schema.views):
-        return nodes
-    return reachable(
-        nodes, lambda node: [views[name].definition for name in names_in(node) if name in views]
-    )
+def with_views(statement: Statement, schema: Schema | None) -> list[tree.Node]:
+    """Return the tree of a statement, and the definitions of its views."""
+    return [statement.tree, *(view.definition for view in reach(statement, schema).views)]

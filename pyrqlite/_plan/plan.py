@@ -119,7 +119,7 @@ class Plan:
     @cached_property
     def is_volatile(self) -> bool:
         """Whether it may show or store something else each time, although the data are the same."""
-        return is_volatile(self.statement.tree, self.schema, self.access.wide)
+        return is_volatile(self.statement, self.schema)
 
     @cached_property
     def steady_table(self) -> str | None:
@@ -129,7 +129,7 @@ class Plan:
     @cached_property
     def shows_implicit_rowid(self) -> bool:
         """Whether it may show a rowid that SQLite chooses only at the commit."""
-        return shows_implicit_rowid(self.statement.tree, self.schema, self.access.wide)
+        return shows_implicit_rowid(self.statement, self.schema, self.access.wide)
 
     @cached_property
     def used_names(self) -> frozenset[str]:
@@ -208,7 +208,7 @@ class ReadPlan(Plan):
     @cached_property
     def is_ordered(self) -> bool:
         """Whether a repetition has to return the rows in the same order."""
-        return promises_order(self.statement.tree, self.schema) and not self.calls.is_random
+        return promises_order(self.statement, self.schema) and not self.calls.is_random
 
 
 class WritePlan(Plan):

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pyrqlite._plan.cascades import fired_triggers, writes_of
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.determinism.defaults import omitted_defaults
-from pyrqlite._plan.footprint import read_columns
-from pyrqlite._plan.ordinary import with_views
+from pyrqlite._plan.footprint import reach, read_columns, views_in
 from pyrqlite._plan.plan import Plan
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import NotSupportedError, ProvisionalValueWarning, warn
 
 # A table and its column, both folded.
@@ -26,23 +26,24 @@ ColumnName = tuple[str, str]
 
 def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset[ColumnName]:
     """Return the columns with provisional values after a write: the `earlier` ones, and those of its triggers."""
-    write, schema = plan.statement.tree, plan.schema
-    if schema is None or not isinstance(write, tree.Write):
+    write, schema = plan.statement, plan.schema
+    if schema is None or not isinstance(write.tree, tree.Write):
         return earlier
     found: frozenset[ColumnName] = schema.keep(_after_triggers, write, schema, earlier)
     return found
 
 
 def _after_triggers(
-    write: tree.Write, schema: Schema, earlier: frozenset[ColumnName]
+    write: Statement, schema: Schema, earlier: frozenset[ColumnName]
 ) -> frozenset[ColumnName]:
     names, found = {column for _, column in earlier}, {*earlier}
-    for step in (step for each in fired_triggers(write, schema) for step in writes_of(each)):
+    for step in (step for each in reach(write, schema).triggers for step in writes_of(each)):
         if (table := schema.table(step.target.name.folded)) is None:
             continue
         # A query may give such a value any name.
-        sources = [*step.walk(tree.Query)]
-        copies = any(names & names_in(each) for each in with_views(sources, schema))
+        sources: list[tree.Node] = [*step.walk(tree.Query)]
+        sources += [view.definition for view in views_in(sources, schema)]
+        copies = any(names & names_in(each) for each in sources)
         for column, value in _values(step, table):
             is_hidden = (
                 value is None or isinstance(value, tree.ResultColumn) or value.has(tree.Query)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._plan.alike import check_alike, check_parent_keys, check_upsert
-from pyrqlite._plan.cascades import fired_triggers, writes_of
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.clauses import (
     Cells,
     assigned_cells,
@@ -18,7 +18,7 @@ from pyrqlite._plan.clauses import (
     names_in,
 )
 from pyrqlite._plan.covers import Layout, NeedsServer, Row, layouts_of
-from pyrqlite._plan.footprint import Footprint, footprint
+from pyrqlite._plan.footprint import Footprint, footprint, reach
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
 from pyrqlite._plan.sandbox_writes import (
@@ -90,7 +90,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     target = layouts[node.target.name.folded]
     check_write(node, target, scans)
     check_parent_keys(node, schema)
-    triggers = fired_triggers(node, schema)
+    triggers = reach(statement, schema).triggers
     steps = [
         step
         for trigger in triggers

@@ -15,10 +15,11 @@ from pyrqlite._plan.cascades import (
     writes_of,
 )
 from pyrqlite._plan.clauses import names_in
+from pyrqlite._plan.footprint import relations_in, views_in
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like import depends_on_case
-from pyrqlite._sql.schema import Schema, Table, Trigger, reachable
+from pyrqlite._sql.schema import Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 
@@ -78,14 +79,10 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
     used = [*_run_by_writes(statement, schema)]
     if ddl_may_run_like(statement.tree):
         used.append(("this statement", statement.tree))
-
-    def sources(name: str) -> set[str]:
-        return _names_read(schema.views[name].definition) if name in schema.views else set()
-
-    named = _names_read(statement.tree).union(*(_names_read(node) for _, node in used))
-    read = reachable(named, sources)
-    used += [(view.name, view.definition) for view in map(schema.views.get, read) if view]
+    views = views_in([statement.tree, *(node for _, node in used)], schema)
+    used += [(view.name, view.definition) for view in views]
     code = [statement.tree, *(node for _, node in used)]
+    read = sorted(set[str]().union(*map(relations_in, code)))
     for table in filter(None, map(schema.tables.get, read)):
         if _may_read_generated(code, table):
             computed = table.definition.walk(tree.Generated)
@@ -112,7 +109,7 @@ def may_read_view(node: tree.Node, schema: Schema) -> bool:
     """Return whether some SQL names a view, or something that the schema does not know."""
     own = {each.name.folded for each in node.walk(tree.CommonTable)}
     own |= {each.name.name.folded for each in node.walk(tree.Table) if each.arguments}
-    others = _names_read(node).difference(own, schema.tables)
+    others = relations_in(node).difference(own, schema.tables)
     return any(not name.startswith("sqlite_") for name in others)
 
 
@@ -123,17 +120,6 @@ def ddl_may_run_like(node: tree.Node) -> bool:
     if isinstance(node, tree.AlterTable):
         return depends_on_case(node)
     return isinstance(node, tree.CreateTableAs)
-
-
-def _names_read(node: tree.Node) -> set[str]:
-    """Return the folded names of the tables and views that some SQL may read."""
-    if isinstance(node, tree.Unknown):
-        return {name.folded for name in node.names}
-    return {
-        each.name.name.folded
-        for each in node.walk(tree.Node)
-        if isinstance(each, tree.Table | tree.Target)
-    }
 
 
 def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.Node]]:

@@ -167,7 +167,7 @@ def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace
     plan = prepared.completed.of(prepared.frozen, schema)
     _check_overrides(workspace, plan)
     if workspace.has_old_server:
-        check_for_old_server(prepared.frozen.tree, schema, plan.used_names, prepared.rows)
+        check_for_old_server(prepared.frozen, schema, plan.used_names, prepared.rows)
     if not isinstance(plan.workspace, str):
         return workspace, plan.workspace
     if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans

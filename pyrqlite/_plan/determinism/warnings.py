@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from pyrqlite._plan.cascades import fired_triggers, writes_of
+from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
 from pyrqlite._plan.determinism.ties import depends_on_order, find_ties, has_limit
+from pyrqlite._plan.footprint import reach, views_in
 from pyrqlite._plan.terms import is_found_by_key
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger, View, reachable
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
 
 _VARIES = Source.CLOCK | Source.RANDOM | Source.ZONE
@@ -60,16 +61,16 @@ def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
     """Return the causes in a write or definition that is not yet completed."""
     match root := statement.tree:
         case tree.Insert() | tree.Update() | tree.Delete():
-            return tuple(dict.fromkeys(_causes_in(root, schema)))
+            return tuple(dict.fromkeys(_causes_in(root, reach(statement, schema).triggers, schema)))
         case tree.CreateTable() if any(map(sources_of, root.walk(tree.Check))):
             return (_cause("check", root.name.name.text),)
         case tree.CreateTableAs() if None in find_ties(root, schema):
             return (_cause("ties", root.name.name.text),)
         case tree.CreateTrigger() | tree.CreateView() if sources_of(root) & _VARIES:
             return (_cause(root.kind, root.name.name.text),)
-        case tree.Unknown(names=names):
-            triggers = [trigger for name in names for trigger in schema.triggers_on(name.folded)]
-            return (*_of_triggers(triggers, schema), *_of_views(names, schema))
+        case tree.Unknown():
+            triggers = reach(statement, schema).triggers
+            return (*_of_triggers(triggers, schema), *_of_views([root], schema))
     return ()
 
 
@@ -91,17 +92,17 @@ def extension_clocks(calls: Iterable[tree.Call]) -> list[Cause]:
     ]
 
 
-def _causes_in(write: tree.Write, schema: Schema) -> Iterator[Cause]:
+def _causes_in(write: tree.Write, triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]:
     target = write.target.name.folded
     table = schema.table(target)
     # What RETURNING computes is not stored.
-    parts = (part for part in write.children() if part is not write.returning)
+    parts = [part for part in write.children() if part is not write.returning]
     names = [name for part in parts for name in part.walk(tree.Name)]
 
-    yield from _of_triggers(fired_triggers(write, schema), schema)
+    yield from _of_triggers(triggers, schema)
     if table and table.check_sources and not isinstance(write, tree.Delete):
         yield _cause("check", table.name)
-    yield from _of_views(names, schema)
+    yield from _of_views(parts, schema)
     match write:
         case tree.Insert():
             if _takes_any_order(write, table):
@@ -128,8 +129,7 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
             yield _cause("trigger", trigger.name)
         if schema.keep(find_ties, trigger.definition, schema):
             yield _cause("stored ties", "trigger", trigger.name)
-        if schema.views:
-            yield from _of_views(_tables_read(trigger.definition), schema)
+        yield from _of_views([trigger.definition], schema)
 
 
 def _uses_default(write: tree.Write, schema: Schema) -> bool:
@@ -142,21 +142,12 @@ def _uses_default(write: tree.Write, schema: Schema) -> bool:
     return any(replaces_null(table, column, write.resolution) for column in table.columns)
 
 
-def _of_views(names: Iterable[tree.Name], schema: Schema) -> Iterator[Cause]:
-    def views(names: Iterable[tree.Name]) -> Iterator[View]:
-        return filter(None, (schema.views.get(name.folded) for name in names))
-
-    for view in reachable(views(names), lambda view: views(_tables_read(view.definition))):
+def _of_views(nodes: Iterable[tree.Node], schema: Schema) -> Iterator[Cause]:
+    for view in views_in(nodes, schema):
         if view.sources & _VARIES:
             yield _cause("view", view.name)
         if schema.keep(find_ties, view.definition, schema):
             yield _cause("stored ties", "view", view.name)
-
-
-def _tables_read(definition: tree.Node) -> list[tree.Name]:
-    if isinstance(definition, tree.Unknown):
-        return definition.names
-    return [table.name.name for table in definition.walk(tree.Table)]
 
 
 def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:

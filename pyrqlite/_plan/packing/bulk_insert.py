@@ -19,11 +19,10 @@ from pyrqlite._plan.cascades import (
     Change,
     changes_of,
     consequences,
-    fired_triggers,
     may_remove,
     may_remove_parent,
 )
-from pyrqlite._plan.footprint import footprint
+from pyrqlite._plan.footprint import footprint, reach
 from pyrqlite._plan.row_keys import SEQUENCES, UnkeyedInsert, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
@@ -69,7 +68,7 @@ def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
         return False
     insert = statement.tree
     assert isinstance(insert, tree.Insert)
-    triggers = [each.definition for each in fired_triggers(insert, schema)]
+    triggers = [each.definition for each in reach(statement, schema).triggers]
     if not all(isinstance(each, tree.CreateTrigger) for each in triggers):
         return False
     found = footprint(statement, schema)

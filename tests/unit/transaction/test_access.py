@@ -104,6 +104,8 @@ def test_rows_after_a_column_are_read_by_their_keys() -> None:
         ("c JOIN p ON p.id = c.p JOIN c T3 ON T3.p = p.id WHERE c.id = 5", "c! p! p:1 c.p! c.p:1 c:5 c:6"),
         ("c JOIN p ON p.id = c.p WHERE c.p = 9", "c! p! c.p! c.p:9 c:7 p:9"),
         ("c LEFT JOIN p ON p.id = c.p WHERE c.id = 8", "c! p! c:8"),
+        ("c, p WHERE p.id = c.p AND c.id = 5", "c! p! c:5 p:1"),
+        ("c LEFT JOIN p ON p.id = c.p AND c.id = 5", "c* p*"),
         ("c JOIN p ON p.id = c.p WHERE p.id = 1", "c* p*"),
         ("c JOIN p ON p.id = c.p WHERE oid = 5", "c* p*"),
         ("c JOIN p ON p.oid = c.p WHERE c.id = 5", "c* p*"),

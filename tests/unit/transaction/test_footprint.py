@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan import footprint as footprint_module
-from pyrqlite._plan.footprint import Footprints, _recorder
+from pyrqlite._plan.footprint import Footprints, _recorder, reach
 from pyrqlite._sql.schema import schema_from_rows
 from pyrqlite._sql.statement import parse
 from tests.properties import examples
@@ -72,6 +72,40 @@ def test_reads_that_sqlite_does_not_report(sql: str) -> None:
     found = Footprints(database.schema).find(parse(sql))
     assert found is not None
     assert "b" in found.read
+
+
+REACHED = Database(
+    "CREATE TABLE parents(id INTEGER PRIMARY KEY, x, y)",
+    "CREATE TABLE children(id INTEGER PRIMARY KEY, parent REFERENCES parents ON DELETE CASCADE)",
+    "CREATE VIEW Pairs AS SELECT 1 FROM parents JOIN children USING (id)",
+    "CREATE VIEW nested AS SELECT 1 FROM pairs",
+    "CREATE TRIGGER Changed AFTER UPDATE OF x ON parents BEGIN SELECT 1 FROM pairs; END",
+    "CREATE TRIGGER removed AFTER DELETE ON children BEGIN SELECT 1; END",
+    "PRAGMA foreign_keys = ON",
+).schema
+
+
+@pytest.mark.parametrize(
+    ("sql", "names"),
+    [
+        ("SELECT count(*) FROM NESTED", "nested Pairs"),
+        ("SELECT x AS nested FROM parents", ""),
+        ("UPDATE parents SET x = 1", "Changed Pairs"),
+        ("UPDATE parents SET y = 1", ""),
+        ("DELETE FROM parents", "removed"),
+        ("REPLACE INTO parents VALUES (1, 2, 3)", "removed"),
+        ("REPLACE INTO children VALUES (1, 2)", ""),
+        ("INSERT INTO parents (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET x = 1", "Changed Pairs"),
+        ("INSERT INTO parents (y) VALUES (1) ON CONFLICT (id) DO UPDATE SET x = 1", ""),
+        # SQLite cannot compile these.
+        ("SELECT new_column FROM nested", "nested Pairs"),
+        ("UPDATE parents SET x = new_column", "Changed Pairs"),
+        ("DELETE FROM parents WHERE new_column", "removed"),
+    ],
+)  # fmt: skip
+def test_views_and_triggers(sql: str, names: str) -> None:
+    views, triggers = reach(parse(sql), REACHED)
+    assert {each.name for each in views} | {each.name for each in triggers} == {*names.split()}
 
 
 def test_a_trigger_that_only_the_server_understands() -> None:

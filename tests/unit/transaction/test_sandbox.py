@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import apsw
 
-from pyrqlite._plan.covers import Cover
+from pyrqlite._plan.covers import Cover, layouts_of
 from pyrqlite._plan.plan import plan
-from pyrqlite._plan.covers import layouts_of
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._sandbox.attempt import Attempt
 from pyrqlite._sandbox.sandbox import Sandbox
