@@ -231,7 +231,7 @@ class BaseConnection(Generic[R]):
     def _may_report(self) -> bool:
         """Return whether a log handler could write now, without joining a transaction or waiting for it."""
         transaction = self._transaction
-        return transaction is None or (transaction.has_only_read and not transaction.lock.holder)
+        return transaction is None or (transaction.has_only_read and not transaction.lock.is_taken)
 
     def _note_interruption(self) -> None:
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""

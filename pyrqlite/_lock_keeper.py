@@ -6,32 +6,31 @@ database share it, and it looks only at those that it has seen before. So a shor
 
 from __future__ import annotations
 
-import gc
 import threading
-import time
-from dataclasses import replace
+from collections.abc import Sequence, Set
+from contextlib import suppress
+from time import monotonic
 
 from pyrqlite import _clock
-from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._database import tickets
 from pyrqlite._database.database import Database
-from pyrqlite._database.holds import RENEWAL_SECONDS, renew_lease
-from pyrqlite._database.lock_queue import LEASE
-from pyrqlite._database.locks import answer_challenges, release_locks
+from pyrqlite._database.lock_queue import Ticket
+from pyrqlite._database.locks import BEAT_SECONDS
 from pyrqlite._database.mode import Mode
 from pyrqlite._database.session import ConnectionState, Session
 from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._logs import logger
+from pyrqlite._protocol.endpoints import EXECUTE, parameters_of
+from pyrqlite._protocol.messages import Item, dumps, parse_answer
 from pyrqlite._runner import run
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.io import Flow, Request, RequestKind, Response, Send, SendAll, SendResult
+from pyrqlite.errors import InternalError
 from pyrqlite.options import Options
 
-# Several rounds fit into the time that a waiter gives a challenge.
-_ROUND_SECONDS = 0.5
 _IDLE_SECONDS = 30.0
-_TIMEOUT_SECONDS = 10.0
-# The part of its time that the process may spend on the keeper's garbage collections.
-_COLLECTION_PART = 0.01
+# For so long a request that the keeper has stopped to wait for may still reach the leader.
+_TIMEOUT_SECONDS = 5.0
 
 
 def start_keeper(session: Session) -> None:
@@ -50,57 +49,60 @@ def start_keeper(session: Session) -> None:
 
 def _keep(database: Database, options: Options) -> None:
     queue = database.locks
-    options = replace(options, timeout=_TIMEOUT_SECONDS)
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
-    known: set[str] = set()
-    awaited: set[str] = set()
-    next_collection = 0.0
-    while not (_clock.wait(queue.closed, _ROUND_SECONDS) or queue.retire_keeper(_IDLE_SECONDS)):
-        before, known = known, queue.holders() | queue.abandoned
-        awaited_before, awaited = awaited, queue.awaited()
-        if not (old := before & known):
-            continue
+    known: set[Ticket] = set()
+    had_forgotten, pause = False, BEAT_SECONDS
+    while not (_clock.wait(queue.closed, pause) or queue.retire_keeper(_IDLE_SECONDS)):
+        began, before, known = monotonic(), known, {*queue.tickets()}
         try:
-            flow = on_one_cluster(session, keep_locks(session, old))
-            is_challenged = run(flow, database.cluster.open_transport().send)
+            if before & known or (had_forgotten and queue.has_forgotten):
+                flow = on_one_cluster(session, beat(session, before & known))
+                run(flow, database.cluster.open_transport().send)
         except Exception as error:  # nobody would start another thread
             logger.debug("the locks were not kept in this round: %s", error)
-            continue
-        if (is_challenged or awaited & awaited_before) and time.monotonic() > next_collection:
-            next_collection = _collect_garbage()
+        had_forgotten = queue.has_forgotten
+        pause = max(began + BEAT_SECONDS - monotonic(), 0.0)
 
 
-def _collect_garbage() -> float:
-    """End the connections that only a reference cycle keeps, and return when to do that again, by monotonic().
+def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
+    """Raise the counters of those of these tickets that are kept, and delete all that the process has forgotten.
 
-    The traceback of an error makes such a cycle. A process that is idle, or waits for the lock, never collects it.
-    """
-    began = time.thread_time()
-    if gc.isenabled():
-        gc.collect()
-    return time.monotonic() + (time.thread_time() - began) / _COLLECTION_PART
-
-
-def keep_locks(session: Session, holders: set[str]) -> Flow[bool]:
-    """Answer for those of these holders that live, and delete the tickets of the others.
-
-    Also renew the lease of a migration. Returns whether another process may wait for one of them.
+    A restore may have brought some back.
     """
     queue = session.database.locks
-    for holder in holders:
-        if not queue.is_alive(holder):
-            queue.abandon(holder)
-    if not queue.is_wanted(LEASE):
-        return (yield from _keep_tickets(session, holders))
-    yield from renew_lease(session)
-    yield from with_deadline(_keep_tickets(session, holders), RENEWAL_SECONDS)
-    return True
+    for ticket in known:
+        if not ticket.is_alive():
+            queue.leave(ticket)
+    kept, had_forgotten = [each.id for each in known if each.is_kept], queue.has_forgotten
+    if not (kept or had_forgotten):
+        return
+    if not (yield from _send(session, [tickets.beat(kept), queue.forget(), tickets.SET_GATE])):
+        queue.has_forgotten |= had_forgotten
 
 
-def _keep_tickets(session: Session, holders: set[str]) -> Flow[bool]:
-    queue = session.database.locks
-    kept = holders & queue.kept()
-    is_challenged = bool(kept) and (yield from answer_challenges(session, kept))
-    if holders & queue.abandoned:
-        yield from release_locks(session)
-    return is_challenged
+def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
+    """Send to the leader, and after a beat's time to all other nodes, which pass it on. Return whether it arrived.
+
+    To find out that a leader is frozen takes longer than waiters need to evict a ticket at the new one. And a
+    leader that is only slow must not count as failed for the other requests of the process.
+    """
+    kind, nodes = RequestKind.REPEATABLE_WRITE, session.cluster.nodes
+    body, parameters = dumps(items), parameters_of(EXECUTE)
+    request = Request("POST", EXECUTE.path, body, kind, _TIMEOUT_SECONDS, parameters)
+    # Requests that wait for a slow leader must not use up the sockets of the program.
+    request = request._replace(has_own_socket=True)
+    first = nodes.choose(kind) if nodes.proxy is None else nodes.proxy.node
+    for asked in ([first], [each for each in nodes.known if each != first]):
+        sends = [Send(each, request) for each in asked]
+        if sends and _has_arrived((yield SendAll(sends, BEAT_SECONDS, _has_arrived))):
+            return True
+    return False
+
+
+def _has_arrived(results: Sequence[SendResult]) -> bool:
+    for _, outcome, _ in results:
+        if isinstance(outcome, Response) and outcome.status == 200:
+            with suppress(InternalError):  # it is not an answer of rqlite
+                if parse_answer(outcome.body).error is None:
+                    return True
+    return False

@@ -14,8 +14,12 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cluster.send import send_request
-from pyrqlite._database import versions
+from pyrqlite._database import tickets
 from pyrqlite._transport.io import Request
+
+_TAKE = tickets.take(0, ())[0]
+_COME_BACK = tickets.come_back(0, tickets.WHOLE_DATABASE)[0]
+_ENDS = {tickets.release([0])[0], tickets.forget(range(0), ())[0]}
 
 
 @dataclass
@@ -23,8 +27,8 @@ class Traffic:
     """The number of the writer's rows, and the statements that the test has sent."""
 
     inserts: int = 0
-    holds: int = 0
-    is_held: bool = False
+    locks: int = 0
+    is_locked: bool = False
     statements: list[str] = field(default_factory=list)
 
     def count(self, text: str) -> int:
@@ -56,15 +60,16 @@ def busy_writer(
             items = json.loads(request.body or b"[]")
             texts = [each if isinstance(each, str) else each[0] for each in items]
             traffic.statements += texts
-            if not traffic.is_held:
+            if not traffic.is_locked:
                 pool.submit(write).result()
-            if versions.hold(0)[0] in texts:
-                traffic.holds, traffic.is_held = traffic.holds + 1, True
-            traffic.is_held &= versions.END_HOLD not in texts
+            if _TAKE in texts and '["*"]' in items[texts.index(_TAKE)]:
+                traffic.locks, traffic.is_locked = traffic.locks + 1, True
+            traffic.is_locked |= _COME_BACK in texts
+            traffic.is_locked &= _COME_BACK in texts or _TAKE in texts or _ENDS.isdisjoint(texts)
         return send_request(cluster, request)
 
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
         patch.setattr("pyrqlite._database.session.send_request", send)
         yield traffic
     assert traffic.inserts
-    assert not traffic.is_held
+    assert not traffic.is_locked

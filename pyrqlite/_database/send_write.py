@@ -7,13 +7,13 @@ What the driver repeats, beyond a single request (which `_cluster/send.py` sends
                                                                 again with its key
                                                                 else: OutcomeUnknownError         never
     a driver's table is missing    no such table                creates it, sends again           once
-    a client holds up all writes   the note of the write fails  waits, ends a hold that is old    for `lock_timeout`
+    the database is locked         LockedError                  takes a ticket, sends again       for `lock_timeout`
     the schema is newer            NewerError                   loads it, prepares again          49 times
     a table or column is missing   no such table, column        the same: the schema may be old   once
     a reserved row key is taken    KeyTakenError                reserves others, prepares again   49 times
     a commit meets newer data      NewerError                   validates again, commits again    29 times
 
-The rows from "the schema is newer" on are repeated by `write.py`, `transaction/write.py` and `commit.py`.
+The rows from "the database is locked" on are repeated by `write.py`, `transaction/write.py` and `commit.py`.
 
 The request of a write stores its idempotency key in a table of the driver (`idempotency_keys.py`). If it
 arrives twice, the second one fails. A delayed request may even arrive after a retry that failed. So if an answer
@@ -29,9 +29,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
-from pyrqlite._database import database_name, tracking, versions
+from pyrqlite._database import database_name, tickets, tracking, versions
 from pyrqlite._database.attempts import note_commit
-from pyrqlite._database.holds import wait_for_hold
 from pyrqlite._database.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._database.session import (
     PendingWrite,
@@ -42,7 +41,14 @@ from pyrqlite._database.session import (
 )
 from pyrqlite._plan.counts import set_rowid
 from pyrqlite._plan.definitions import Fingerprint
-from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS, ROW_KEYS, VERSIONS, create
+from pyrqlite._plan.driver_tables import (
+    GENERATION,
+    IDEMPOTENCY_KEYS,
+    QUEUE,
+    ROW_KEYS,
+    VERSIONS,
+    create,
+)
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol import without_foreign_keys
@@ -80,7 +86,7 @@ def send_write(
     makes_rowid: bool = False,
     resets_rowid: bool = False,
     expected: Fingerprint | None = None,
-    after_wait: Callable[[], Flow[None]] | None = None,
+    turn: int | None = None,
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
 
@@ -91,22 +97,25 @@ def send_write(
     results have no rows: only the counts of a single statement (the rowid only if it made one row), and -1 for
     several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
 
-    `after_wait` runs between a wait for a hold and the next attempt.
+    `turn` is the ticket with which it passes the gate; then the notes must not check that. It ends the ticket.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
-    the `expected` ones.
+    the `expected` ones, LockedError if another client has locked the database.
     """
     is_idempotent = session.options.exactly_once and not endpoint.is_queued
     if not endpoint.is_queued:
         endpoint = as_transaction(endpoint)
     reset = set_rowid() if resets_rowid else []
-    lead = _first_statements(expected, begins_with_write)
+    # An error of `tickets.leave` is shown as that of the first item, which so must be one of the driver.
+    lead = _first_statements(expected, begins_with_write and turn is None)
     schema = session.database.schema_cache.schema
     if schema is not None and schema.tracked:
         lead, notes = [*lead, tracking.BEGIN], [tracking.END, *notes]
-    request = _WriteRequest(endpoint, [*lead, *reset], items, notes, timeout, makes_rowid)
-    began = time.monotonic()
+    kept: Sequence[Item] = ()
+    if turn is not None:
+        kept, notes = tickets.leave(turn), [tickets.release([turn]), *notes]
+    request = _WriteRequest(endpoint, [*lead, *reset], items, notes, timeout, makes_rowid, kept)
     # Nobody sees an error of a queued write.
     lacks_table = endpoint.is_queued and schema is not None and VERSIONS not in schema.tables
     keys = session.database.idempotency_keys
@@ -120,12 +129,8 @@ def send_write(
         except _MissingTableError as missing:
             if has_created:
                 raise missing.error from None
-            yield from _create_write_tables(session)
+            yield from _create_write_tables(session, with_queue=turn is not None)
             has_created = True
-        except _HeldError:
-            yield from wait_for_hold(session, lambda: time.monotonic() - began)
-            if after_wait is not None:
-                yield from after_wait()
         except _NodeFailedError as failed:
             yield from _move_clock(session)
             raise failed.error from None
@@ -161,11 +166,13 @@ class _WriteRequest(NamedTuple):
     notes: Sequence[Item]
     timeout: float | None
     makes_rowid: bool
+    # They come first, and stay even if the write fails.
+    kept: Sequence[Item]
 
 
 def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) -> Flow[Answer]:
     """Send a write, with an idempotency key if it `is_idempotent`, and note that its outcome is not known yet."""
-    endpoint, lead, items, notes, timeout, _ = request
+    endpoint, lead, items, notes, timeout, _, kept = request
     if endpoint.is_queued:
         yield from _record_name(session)
     write = IdempotentWrite(session, timeout)
@@ -178,7 +185,7 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
                 session.database.note_write(None)
             return _noting_commit(answer)
         sent = [*lead, *items, *notes]
-        answer = yield from _send_after_watermark(session, endpoint, sent, timeout)
+        answer = yield from _send_after_watermark(session, endpoint, sent, timeout, kept)
         if endpoint.waits:
             session.database.note_write(None)
         if not endpoint.is_queued:
@@ -194,7 +201,7 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
         else:
             note_commit()
         raise
-    except (UnicodeEncodeError, NewerError, _HeldError, _MissingTableError):
+    except (UnicodeEncodeError, NewerError, LockedError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
 
@@ -207,13 +214,17 @@ def _noting_commit(answer: Answer) -> Answer:
 
 
 def _send_after_watermark(
-    session: Session, endpoint: Endpoint, items: Sequence[Item], timeout: float | None
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kept: Sequence[Item],
 ) -> Flow[Answer]:
-    """Send a write after a look for a restore. If that fails, the first item has the error."""
+    """Send a write after a look for a restore, and after `kept`. If these fail, the first item has the error."""
     lead = [versions.raise_watermark(session.database.clock)]
     if not endpoint.is_queued:
         # The name stays even if the write fails, which it may do on some nodes only.
-        lead += [*database_name.record(session), *versions.KEEP_SO_FAR]
+        lead += [*database_name.record(session), *kept, *versions.KEEP_SO_FAR]
     sent = [*lead, *items]
     if endpoint.has_keys_off:
         sent = without_foreign_keys.write_request(sent)
@@ -259,8 +270,8 @@ def schema_keeps_changing() -> DatabaseError:
     return error
 
 
-class _HeldError(Exception):
-    """Another client holds up all writes: nothing was applied."""
+class LockedError(Exception):
+    """Another client has locked the database: nothing was applied."""
 
 
 class _MissingTableError(Exception):
@@ -291,8 +302,8 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
             raise OldSchemaError
         if any(versions.is_conflict(result.error) for result in others):
             raise NewerError
-        if any(versions.is_held(result.error) for result in others):
-            raise _HeldError
+        if any(versions.is_locked(result.error) for result in others):
+            raise LockedError
         # A write with RETURNING names the version table too, and an INSERT that of the keys.
         lacking = [each for each in results if lacks_version_table(each) or _lacks_key_table(each)]
         error = first_error([*others, *lacking])
@@ -316,7 +327,7 @@ def checked_notes(
 ) -> list[Item]:
     """Return the statements that note a write. They fail if a name in `observed` has a newer time.
 
-    If the write `waits`, they also fail during a hold.
+    If the write `waits`, they also fail while the gate is closed.
     """
     if Region.whole_table("sqlite_sequence") in writes:
         session.database.row_keys.clear()  # keys may begin anew
@@ -354,10 +365,14 @@ def _create_tables(
     return answer
 
 
-def _create_write_tables(session: Session, *, changes_schema: bool = True) -> Flow[None]:
+def _create_write_tables(
+    session: Session, *, changes_schema: bool = True, with_queue: bool = False
+) -> Flow[None]:
     """Create the tables that every write notes something in, and learn the generation of idempotency keys."""
     database = session.database
     tables = [ROW_KEYS] if database.has_table(ROW_KEYS) else []
+    if with_queue:
+        tables.append(QUEUE)
     if session.options.exactly_once:
         answer = yield from _create_tables(
             session, [*tables, IDEMPOTENCY_KEYS, GENERATION], renewal()
@@ -436,7 +451,7 @@ class IdempotentWrite:
             notes = [key.store_counts(request.makes_rowid), *notes]
         try:
             answer = yield from self.send_until_answered(
-                request.endpoint, [*lead, *items, *notes], moves_clock=True
+                request.endpoint, [*lead, *items, *notes], kept=request.kept
             )
         except OutcomeUnknownError:
             raise
@@ -468,17 +483,18 @@ class IdempotentWrite:
             raise self._unknown(missing.error) from None
 
     def send_until_answered(
-        self, endpoint: Endpoint, items: Sequence[Item], *, moves_clock: bool = False
+        self, endpoint: Endpoint, items: Sequence[Item], *, kept: Sequence[Item] | None = None
     ) -> Flow[Answer]:
         """Send a request that may be repeated without harm, until it is answered.
 
-        Once an answer was lost, every failure to get one leaves the outcome unknown.
+        With `kept` it is a write, which moves the clock. Once an answer was lost, every failure to get one leaves
+        the outcome unknown.
         """
         session, retries = self._session, None
         while True:
             sent_at = time.monotonic()
-            if moves_clock:
-                attempt = _send_after_watermark(session, endpoint, items, self._timeout)
+            if kept is not None:
+                attempt = _send_after_watermark(session, endpoint, items, self._timeout, kept)
             else:
                 attempt = send_statements(
                     session, endpoint, items, self._timeout, RequestKind.WRITE

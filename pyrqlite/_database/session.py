@@ -143,8 +143,6 @@ class Session:
     pipelines: int = 0
     # One of them is a `migration` block.
     is_migrating: bool = False
-    # A transaction that has ended still makes other writers wait.
-    has_abandoned_hold: bool = False
     # The last transaction had a conflict. The next one reads at the leader.
     has_conflicted: bool = False
     # One of its writes failed at the commit. The next one asks the server, so that it gets the real error.

@@ -23,7 +23,7 @@ from pyrqlite._sql.layout import one_line
 
 # Two rows that are not parts of the database.
 _CLOCK_NAME = ANYTHING
-_HOLD_NAME = Region("=")
+GATE = Region("=")  # how many tickets lock the whole database or wait for that: see `tickets.py`
 # rqlite begins transactions with a plain BEGIN. If a SELECT comes first, the transaction fails on a node where
 # another process reads the database file at that moment, and this node never applies it. A write takes the lock
 # first.
@@ -120,8 +120,7 @@ _RAISE_WATERMARK = one_line(f"""
 # Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
 # lock from its start.
 KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")
-END_HOLD = f"DELETE FROM {VERSIONS} WHERE name = '{_HOLD_NAME}'"
-_HOLD_MICROSECONDS = 1_000_000
+FAIL_AS_LOCKED = f"json_extract('{{}}', '{_ERROR_TAG}{GATE}')"
 
 
 class Clock:
@@ -168,13 +167,13 @@ def check_and_note(
 
     The time is `now` (of `Clock.next`), or a later one if another client's clock is ahead. `inserted` is a table
     with a new row whose key SQLite makes: the statement also notes this key, so it has to follow the INSERT. If it
-    `waits`, it fails during a `hold`.
+    `waits`, it fails while the gate is closed.
     """
     write_set = _json_array([_CLOCK_NAME, *written])
     # The statement needs the clock for the new version. It is a conflict only if it was observed.
     seen = {_CLOCK_NAME: _NEVER, **observed}
     if waits:
-        seen[_HOLD_NAME] = now - _HOLD_MICROSECONDS
+        seen[GATE] = 0
     if inserted is None:
         return [_NOTE, now, write_set, _json_object(seen)]
     return [_NOTE_INSERTED, now, write_set, _json_object(seen), Partition.by_key(inserted).prefix]
@@ -217,7 +216,7 @@ def raise_watermark(clock: Clock) -> Item:
 
 
 def watermark_and_note(clock: Clock, written: Collection[Region]) -> list[Item]:
-    """Return `raise_watermark` and the note of a write set, to be sent in this order. No hold refuses the note."""
+    """Return `raise_watermark` and the note of a write set, to be sent in this order. No lock refuses the note."""
     # The watermark must get the later time: behind the clock it would look like a restore.
     note = check_and_note(written, {}, clock.next(), waits=False)
     return [raise_watermark(clock), note]
@@ -231,24 +230,6 @@ def begin(now: int) -> Item:
 def note_everything_if_newer(schema_time: int) -> Item:
     """Return the statement that notes a change of everything if the schema is newer than `schema_time`."""
     return item(_CHANGED_WITH_SCHEMA, [schema_time])
-
-
-def hold(until: int) -> Item:
-    """Return the statement that makes all other writes wait, for a transaction that could never commit otherwise.
-
-    END_HOLD ends it, in a request of its own, which no node can refuse. Else it ends a second after `until`.
-    """
-    return item(f"REPLACE INTO {VERSIONS} VALUES ('{_HOLD_NAME}', ?)", [until])
-
-
-def extend_hold(until: int) -> Item:
-    """Return the statement that extends a hold. If it arrives after END_HOLD, it does nothing."""
-    return item(f"UPDATE {VERSIONS} SET n = max(n, ?) WHERE name = '{_HOLD_NAME}'", [until])
-
-
-def end_old_hold(now: int, latest: int) -> Item:
-    """Return the statement that ends a hold whose time is up, or that would last beyond `latest`."""
-    return item(f"{END_HOLD} AND (n <= ? OR n > ?)", [now, latest])
 
 
 def name_database(number: int) -> Item:
@@ -296,9 +277,9 @@ def _json_object(versions: Mapping[Region, int]) -> str:
 
 def is_conflict(error: str | None) -> bool:
     """Return whether a `check_and_note` has failed because a region is newer."""
-    return error is not None and _ERROR_TAG in error and not is_held(error)
+    return error is not None and _ERROR_TAG in error and not is_locked(error)
 
 
-def is_held(error: str | None) -> bool:
-    """Return whether a `check_and_note` has failed because of a hold."""
-    return error is not None and error.endswith(f"{_ERROR_TAG}{_HOLD_NAME}'")
+def is_locked(error: str | None) -> bool:
+    """Return whether a write has failed because another client has locked the database."""
+    return error is not None and error.endswith(f"{_ERROR_TAG}{GATE}'")

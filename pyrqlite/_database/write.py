@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from pyrqlite._database import database_name, versions
 from pyrqlite._database.batch import make_batch
+from pyrqlite._database.locks import Lock
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.reservations import (
     KeyTakenError,
@@ -21,6 +23,7 @@ from pyrqlite._database.schema import (
 )
 from pyrqlite._database.send_write import (
     MOST_PREPARATIONS,
+    LockedError,
     NewerError,
     OldSchemaError,
     checked_notes,
@@ -28,7 +31,7 @@ from pyrqlite._database.send_write import (
     schema_keeps_changing,
     send_write,
 )
-from pyrqlite._database.session import CallOptions, Outcome, Session, send_repeatable
+from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
 from pyrqlite._plan.access import (
     DEFINITION,
     UNKNOWN,
@@ -43,6 +46,7 @@ from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.settings import refuse_other_effect
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
+from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
@@ -151,11 +155,18 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
     """Apply DDL, maintenance or a PRAGMA. These do not depend on the cached schema, and may change anything."""
     statement = prepared.statement
     if statement.verb == "VACUUM":
-        yield from retry_missing_table(session, VERSIONS, lambda: _vacuum(session, statement.text))
+        lock = Lock(session)
+        yield from lock.release_after(_vacuum(session, lock, statement.text))
         return Outcome()
     items = [item(statement.text, prepared.values)]
     answer = yield from send_with_versions(
-        session, items, options, DEFINITION, None, begins_with_write=False
+        session,
+        items,
+        options,
+        DEFINITION,
+        None,
+        begins_with_write=False,
+        unless=no_effect_query(statement),
     )
     check_all(answer.results)
     if statement.kind is StatementKind.DEFINITION:
@@ -163,8 +174,9 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
     return Outcome()
 
 
-def _vacuum(session: Session, text: str) -> Flow[None]:
-    """Send a VACUUM, which cannot be part of a transaction, and may give rows another rowid."""
+def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
+    """Send a VACUUM, which may give rows another rowid. It cannot be in a transaction, so no gate would stop it."""
+    yield from lock.wait_for_turn()
     notes = versions.watermark_and_note(session.database.clock, UNKNOWN.write_set)
     answer = yield from send_repeatable(session, [text, *notes])
     session.database.note_write(None)
@@ -190,8 +202,13 @@ def send_with_versions(
     makes_rowid: bool = False,
     resets_rowid: bool = False,
     expected: Fingerprint | None = None,
+    waits: bool = True,
+    unless: str | None = None,
 ) -> Flow[Answer]:
     """Send writes in one request that also raises the versions of their write set, for open transactions to see.
+
+    If it `waits`, it waits for a transaction that has locked the database. But if the query `unless` is true then,
+    it has nothing to do, and its answer has no results.
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
@@ -213,20 +230,42 @@ def send_with_versions(
     if options.queue and inserted is not None:
         # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
         write_set, inserted = write_set | {Region.unspecified_rows(inserted)}, None
-    notes = checked_notes(session, write_set, observed, inserted, waits=not options.queue)
-    if options.queue:  # it is applied even if its notes fail
-        notes.append(versions.note_everything_if_newer(time))
-    return send_write(
-        session,
-        items,
-        endpoint,
-        options.timeout,
-        notes,
-        begins_with_write=begins_with_write,
-        expected=expected,
-        makes_rowid=makes_rowid,
-        resets_rowid=resets_rowid,
-    )
+
+    def send(turn: int | None) -> Flow[Answer]:
+        checks_gate = waits and turn is None and not options.queue
+        notes = checked_notes(session, write_set, observed, inserted, waits=checks_gate)
+        if options.queue:  # it is applied even if its notes fail
+            notes.append(versions.note_everything_if_newer(time))
+        return send_write(
+            session,
+            items,
+            endpoint,
+            options.timeout,
+            notes,
+            begins_with_write=begins_with_write,
+            expected=expected,
+            makes_rowid=makes_rowid,
+            resets_rowid=resets_rowid,
+            turn=turn,
+        )
+
+    with suppress(LockedError):
+        return (yield from send(None))
+    if unless is not None:
+        answer = yield from send_query(session, [unless], "strong")
+        if answer.results[0].check().values[0][0]:
+            return Answer([])
+    lock = Lock(session)
+    return (yield from lock.release_after(_send_in_turn(lock, send)))
+
+
+def _send_in_turn(lock: Lock, send: Callable[[int | None], Flow[Answer]]) -> Flow[Answer]:
+    while True:
+        yield from lock.wait_for_turn()
+        with suppress(LockedError):  # this process was frozen, and has lost its turn
+            answer = yield from send(lock.turn_id)
+            lock.abandon(is_deleted=first_error(answer.results) is None)
+            return answer
 
 
 def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
@@ -239,7 +278,7 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
 
 
 def _note_all(session: Session, timeout: float | None) -> Flow[None]:
-    notes = checked_notes(session, DEFINITION.write_set, {})
+    notes = checked_notes(session, DEFINITION.write_set, {}, waits=False)
     answer = yield from send_write(
         session, [database_name.FORGET], EXECUTE, timeout, notes, begins_with_write=True
     )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pyrqlite._database.lock_queue import WHOLE_DATABASE
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.session import Outcome
+from pyrqlite._database.tickets import WHOLE_DATABASE
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
@@ -54,7 +54,7 @@ def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
 def _begin_immediate(session: EngineSession) -> Flow[None]:
     transaction = session.begin()
     try:
-        yield from transaction.lock.acquire(frozenset({WHOLE_DATABASE}))
+        yield from transaction.lock.acquire(WHOLE_DATABASE)
     except BaseException:
         transaction.discard()  # a program that waits for the lock repeats BEGIN
         raise
@@ -140,7 +140,7 @@ def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
             yield
         finally:
             session.is_migrating = before
-    if session.mode.like_sqlite3 and not (was_open or transaction.lock.holder):
+    if session.mode.like_sqlite3 and not (was_open or transaction.lock.is_taken):
         transaction.postpone()
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
 from pyrqlite._database import database_name
-from pyrqlite._database.locks import in_turn, release_locks
+from pyrqlite._database.locks import release_locks
 from pyrqlite._database.mode import Isolation
 from pyrqlite._database.prepare import (
     Prepared,
@@ -34,7 +34,6 @@ from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import begins_with_common_tables
-from pyrqlite._sql.ddl import no_effect_query
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import Schema
@@ -174,7 +173,7 @@ def _dispatch(
     if kind is StatementKind.WRITE:
         flow = resolve_violation(session, None, statement, write(session, statement, rows, options))
         try:
-            return (yield from (flow if options.queue else in_turn(session, flow)))
+            return (yield from flow)
         except KeysOffError:
             policy = conflict_retry()
             return (yield from _write_in_transaction(session, statement, rows, options, policy))
@@ -216,8 +215,7 @@ def _execute_other(
     ):
         query = Query(statement, statement, prepared.values)
         return (yield from read_plain(session, query, options))
-    flow = change_database(session, prepared, options)
-    return (yield from in_turn(session, flow, unless=no_effect_query(statement)))
+    return (yield from change_database(session, prepared, options))
 
 
 def _execute_first(
@@ -230,7 +228,7 @@ def _execute_first(
     try:
         return (yield from flow)
     except (ProgrammingError, OperationalError) as error:
-        is_refused = session.mode.begins_with_lock and transaction.lock.holder is None
+        is_refused = session.mode.begins_with_lock and not transaction.lock.is_taken
         if session.mode.like_sqlite3 and (is_refused or isinstance(error, ProgrammingError)):
             transaction.discard()
             yield from release_locks(session)

@@ -44,7 +44,7 @@ def _leave(session: EngineSession) -> None:
     if (
         transaction is not None
         and transaction.status is Status.ACTIVE
-        and (not transaction.log.is_empty or transaction.lock.holder is not None)
+        and (not transaction.log.is_empty or transaction.lock.is_taken)
     ):
         transaction.fail(ClusterMovedError())
     for reference in [*session.streams]:

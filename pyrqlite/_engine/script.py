@@ -6,7 +6,6 @@ from collections.abc import Sequence, Set
 from dataclasses import replace
 from itertools import chain, groupby, repeat
 
-from pyrqlite._database.locks import in_turn
 from pyrqlite._database.prepare import drop_returning, prepare
 from pyrqlite._database.reservations import with_next_key_in_text
 from pyrqlite._database.schema import (
@@ -155,9 +154,8 @@ def _send(
         kept = [*kept, *(parse(check_keys(table)) for table in tables)]
     flow = write_script(session, kept, options, settings)
     flow = classify_script_error(session, kept, flow)
-    only_reads = all(statement.kind is StatementKind.READ for statement in kept)
     try:
-        return (yield from (flow if only_reads else in_turn(session, flow)))
+        return (yield from flow)
     except DatabaseError as error:
         raise_violation(str(error))
         raise
@@ -166,7 +164,7 @@ def _send(
 def _vacuum(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[None]:
     refuse(statement)
     prepared = prepare(session, plan(statement, None), [()], options)
-    yield from in_turn(session, change_database(session, prepared, options))
+    yield from change_database(session, prepared, options)
 
 
 def _check_allowed(statements: Sequence[Statement]) -> None:
@@ -263,6 +261,7 @@ def _attempt(
             None,
             expected=expected_definitions(known, frozenset(used)),
             begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
+            waits=any(each.kind is not StatementKind.READ for each in statements),
         )
         state.note(answer.results)
     except OldSchemaError:

@@ -17,8 +17,11 @@ CREATE = {
     VERSIONS: "(name TEXT PRIMARY KEY, n INTEGER NOT NULL) WITHOUT ROWID",
     # For each table the key after all reserved ones.
     ROW_KEYS: "(name TEXT PRIMARY KEY, next INTEGER NOT NULL) WITHOUT ROWID",
-    # The transactions that have a lock or wait for one.
-    QUEUE: "(ticket INTEGER PRIMARY KEY, name TEXT NOT NULL, holder TEXT NOT NULL)",
+    # The tickets that have a lock or wait for one, with a row for each name.
+    QUEUE: (
+        "(ticket INTEGER, name TEXT, number INTEGER NOT NULL, beats INTEGER NOT NULL, "
+        "is_leaving INTEGER NOT NULL, PRIMARY KEY (ticket, name)) WITHOUT ROWID"
+    ),
     # The last idempotency key of each writer, and the counts of its write.
     IDEMPOTENCY_KEYS: (
         "(slot INTEGER PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, counts TEXT)"

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from pyrqlite import _clock
-from pyrqlite._database import lock_queue
+from pyrqlite._database import tickets
 from pyrqlite._database.locks import Lock
 from pyrqlite._database.schema import (
     expected_definitions,
     note_schema_change,
 )
 from pyrqlite._database.send_write import (
+    LockedError,
     NewerError,
     OldSchemaError,
     checked_notes,
@@ -46,7 +47,7 @@ _MOST_ATTEMPTS = 30
 # After more conflicts it is faster if the next transaction takes a lock first.
 _ATTEMPTS_BEFORE_LOCK = 2
 # After more attempts the others have to wait. Else a transaction that reads a whole table might never end.
-_ATTEMPTS_BEFORE_HOLD = 10
+_ATTEMPTS_BEFORE_DATABASE_LOCK = 10
 # Other programs do not note what they write. If the first read is older, the reads are repeated.
 _MAX_UNCHECKED_SECONDS = 0.02
 
@@ -108,12 +109,12 @@ class Commit:
         read_set.forget_file()
         return steps
 
-    def _asserted(self) -> Flow[dict[Region, int]]:
+    def _asserted(self, has_waited: bool) -> Flow[dict[Region, int]]:
         """Validate what is in doubt, and return the versions that the commit has to assert."""
         log = self._log
-        needs_look = not self.conflicts or log.read_set.in_file
+        needs_look = has_waited or not self.conflicts or log.read_set.in_file
         steps, replays = self._last_look() if needs_look else [], needs_replay(log)
-        if not (steps or replays or self.conflicts or self._has_doubts):
+        if not (steps or replays or has_waited or self.conflicts or self._has_doubts):
             return log.asserted()
         time = yield from self._validate(steps, replays=replays)
         if not replays:
@@ -125,33 +126,27 @@ class Commit:
             regions |= step.access.wide if step.access.has_known_tables else step.access.read_set
         return log.asserted() | dict.fromkeys(regions - {SCHEMA}, time)
 
-    def _look_after_wait(self) -> Flow[None]:
-        """Other programs do not wait for a migration."""
-        if steps := self._last_look():
-            yield from self._validate(steps)
-
     def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
         session, log = self._session, self._log
         items = [item for write in log.writes for item in write.items]
         if log.checks_keys:
             items.append(check_keys())
-        if self._lock.holder is not None:
-            items.append(lock_queue.release([self._lock.holder]))
+        turn = self._lock.turn
+        if others := [each.id for each in self._lock.tickets if each is not turn]:
+            items.append(tickets.release(others))
         # Other transactions that read these regions conflict with this one.
         shared = frozenset(filter(log.read_set.has_shown, log.write_set))
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
         if asks_queue:
-            items.append(lock_queue.count_waiting(shared))
+            items.append(tickets.count_waiting(shared))
         results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
-        self._lock.leave_queue()
-        if self._lock.has_hold:
-            yield from self._lock.release()
+        self._lock.abandon(is_deleted=True)
         others_wait = asks_queue and bool(results[-1].rows_affected)
         if (
             self.conflicts > _ATTEMPTS_BEFORE_LOCK
-            or session.database.locks.is_wanted(shared)
+            or session.database.locks.count(shared)
             or others_wait
         ):
             # Else a client that never conflicts takes no lock, and starves those that wait for one.
@@ -183,18 +178,19 @@ class Commit:
     def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
         """Send the writes; if something that was read is newer, validate it and send them again.
 
-        After `_ATTEMPTS_BEFORE_HOLD` a hold keeps the other clients from writing meanwhile.
+        After `_ATTEMPTS_BEFORE_DATABASE_LOCK` the other clients have to wait meanwhile.
         """
         session, log = self._session, self._log
         timeout = session.options.timeout
         begins_with_write = log.writes[0].is_dml
-        for attempt in range(_MOST_ATTEMPTS):
-            if attempt >= _ATTEMPTS_BEFORE_HOLD:
-                yield from self._lock.hold()
-            asserted = yield from self._asserted()
+        lock, has_waited = self._lock, False
+        while self.conflicts < _MOST_ATTEMPTS:
+            if self.conflicts >= _ATTEMPTS_BEFORE_DATABASE_LOCK:
+                yield from lock.acquire(tickets.WHOLE_DATABASE)
+            asserted = yield from self._asserted(has_waited)
             if session.state.foreign_keys is False and _may_meet_new_keys(log):
                 log.turn_keys_off()
-            waits = not self._lock.has_hold
+            turn = lock.turn_id
             try:
                 return (
                     yield from send_write(
@@ -202,17 +198,21 @@ class Commit:
                         items,
                         EXECUTE._replace(has_keys_off=True) if log.has_keys_off else EXECUTE,
                         timeout,
-                        checked_notes(session, log.write_set, asserted, waits=waits),
+                        checked_notes(session, log.write_set, asserted, waits=turn is None),
                         begins_with_write=begins_with_write,
                         resets_rowid=needs_reset(log.writes),
                         expected=self._expected_definitions(),
-                        after_wait=self._look_after_wait,
+                        turn=turn,
                     )
                 )
+            except LockedError:
+                yield from lock.wait_for_turn()
+                has_waited = True
             except NewerError as newer:
                 if isinstance(newer, OldSchemaError):
                     session.database.expire_schema()
-            self.conflicts += 1
+                self.conflicts, has_waited = self.conflicts + 1, False
+                yield from lock.come_back()
         raise too_busy()
 
 

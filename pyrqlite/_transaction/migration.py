@@ -29,7 +29,7 @@ class Migration:
             elif step.access.has_known_tables:
                 self._used |= step.access.tables
 
-    def needs_hold(self, plan: Plan, before: Schema) -> bool:
+    def needs_lock(self, plan: Plan, before: Schema) -> bool:
         """Take the next statement. Return whether writes of others would now be conflicts, or make it copy again.
 
         Only the tables of the schema `before` the migration count: nobody else sees a new one. A table that is used

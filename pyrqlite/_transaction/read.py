@@ -99,8 +99,8 @@ class _Read:
     def run(self, options: CallOptions) -> Flow[Outcome]:
         """Return its rows, and add them or its error to the log."""
         transaction, prepared = self._transaction, self._prepared
-        # During a hold, the lock may belong to a writer that waits for this transaction.
-        if prepared.original.locks and not transaction.lock.has_hold:
+        # The database includes its rows. Their lock may belong to a writer that waits for this transaction.
+        if prepared.original.locks and not transaction.lock.has_database:
             # All readers of a table share these regions. Those of other rows need not wait.
             shared = {each for each in self._access.read_set if each.is_unspecified_rows}
             yield from transaction.lock.acquire(self._access.read_set - shared)
@@ -165,7 +165,7 @@ class _Read:
         allows_local = (
             self._is_serializable
             and not has_written
-            and self._transaction.lock.holder is None  # else it must see the last holder's writes
+            and not self._transaction.lock.is_taken  # else it must see the last holder's writes
             and ANYTHING not in self._access.read_set
         )
         fetches = []

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pyrqlite._database.lock_queue import WHOLE_DATABASE
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.session import CallOptions, Outcome, Session
+from pyrqlite._database.tickets import WHOLE_DATABASE
 from pyrqlite._plan.plan import Plan, WritePlan, plan
 from pyrqlite._plan.provisional import check_use
 from pyrqlite._plan.syntax import ignores_schema
@@ -157,7 +157,7 @@ def _execute(
         return Outcome()
     if transaction.migration is not None and not is_deferrable(session, planned):
         transaction.log.deferred.follow(planned)
-        yield from transaction.hold_for(planned)
+        yield from transaction.lock_for_migration(planned)
     if _is_query(statement):
         prepared = prepare(session, planned, rows, options, constant=True)
         refuse_sequence_read(transaction, prepared.completed)
@@ -216,18 +216,18 @@ def _lock_first(session: Session, transaction: Transaction, statement: Statement
     """Wait for other transactions before this statement, if that is better than a conflict with them.
 
     Writers wait for each other if the connection is like one of `sqlite3`. Others lock what the last transaction
-    had a conflict about, unless the application locks something: a transaction has one lock.
+    had a conflict about, unless the application locks something.
     """
     if session.mode.like_sqlite3:
         writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
-        is_asked_for = writes or statement.locks
-        if is_asked_for or session.has_conflicted:
-            whole = frozenset({WHOLE_DATABASE})
-            yield from transaction.lock.acquire(whole, is_optional=not is_asked_for)
+        if writes or statement.locks:
+            yield from transaction.lock.acquire(WHOLE_DATABASE)
+        elif session.has_conflicted:
+            yield from transaction.lock.acquire_optional(WHOLE_DATABASE)
     elif session.contended_names and not transaction.log.has_used_data:
         names, session.contended_names = session.contended_names, frozenset()
         if not statement.locks:
-            yield from transaction.lock.acquire(names, is_optional=True)
+            yield from transaction.lock.acquire_optional(names)
 
 
 def _schema(

@@ -16,12 +16,12 @@ from typing import TypeVar
 
 from pyrqlite._cluster.names import ClusterMovedError
 from pyrqlite._database.dry_run import DryRun, dry_run
-from pyrqlite._database.lock_queue import named_lock
 from pyrqlite._database.locks import Lock
 from pyrqlite._database.mode import Isolation
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.schema import schema_after
 from pyrqlite._database.session import Session
+from pyrqlite._database.tickets import WHOLE_DATABASE, named_lock
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -324,7 +324,7 @@ class Transaction:
         """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
         return (
             self.log.isolation is Isolation.SERIALIZABLE
-            and self.lock.holder is None  # else it must see the last holder's writes
+            and not self.lock.is_taken  # else it must see the last holder's writes
             and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
         )
 
@@ -348,20 +348,19 @@ class Transaction:
     def lock_name(self, name: str) -> Flow[None]:
         """Wait for a lock that the program has named."""
         self.is_explicit = True  # else a block would replace the transaction, and lose the lock
-        self.lock.abandon_optional()  # no commit validates what the name stands for
-        yield from self.lock.acquire(named_lock(name))
+        yield from self.abort_on_conflict(self.lock.acquire(named_lock(name)))
 
     def begin_migration(self) -> None:
         """Treat the rest of the transaction as a migration, which nobody runs again after a conflict."""
         self.migration = self.migration or Migration(self.log)
 
-    def hold_for(self, plan: Plan) -> Flow[None]:
+    def lock_for_migration(self, plan: Plan) -> Flow[None]:
         """Make other writers wait if this is a migration, and its next statement needs that."""
         before = self.log.schema.base
-        if self.migration is None or before is None or self.lock.has_hold:
+        if self.migration is None or before is None or self.lock.has_database:
             return
-        if self.migration.needs_hold(plan, before):
-            yield from self.lock.lease()
+        if self.migration.needs_lock(plan, before):
+            yield from self.lock.acquire(WHOLE_DATABASE)
             if self.workspace is not None:  # it lacks what others have written until now
                 yield from self.validate(self.workspace.covers.leave_follower())
 

@@ -84,7 +84,7 @@ def test_rows_are_used_before_the_first_alter(
     config = project(tmp_path, connection, steps)
     with writer() as traffic:
         command.upgrade(config, "b")
-    assert traffic.holds == 1
+    assert traffic.locks == 1
     assert traffic.count("INSERT INTO _alembic_tmp_") == ("rebuild" in steps)
     notes = connection.exec_driver_sql("SELECT note FROM sale ORDER BY id").scalars().all()
     assert (notes[0], len(notes)) == ("TEA", 1 + traffic.inserts)
@@ -101,7 +101,7 @@ def test_nobody_waits_for_questions_and_rebuilds(
         with pytest.raises(CommandError, match="New upgrade operations"):
             command.check(config)
         connection.commit()
-    assert (traffic.holds, traffic.count("INSERT INTO _alembic_tmp_")) == (0, 1)
+    assert (traffic.locks, traffic.count("INSERT INTO _alembic_tmp_")) == (0, 1)
 
 
 def test_after_a_failed_revision_the_connection_is_an_ordinary_one(
@@ -112,7 +112,7 @@ def test_after_a_failed_revision_the_connection_is_an_ordinary_one(
         with pytest.raises(ZeroDivisionError):
             command.upgrade(config, "b")
         connection.exec_driver_sql("SELECT * FROM sale").all()
-        assert (traffic.holds, traffic.is_held) == (1, False)
+        assert (traffic.locks, traffic.is_locked) == (1, False)
 
 
 def test_after_a_question_the_transaction_is_an_ordinary_one(
@@ -125,7 +125,7 @@ def test_after_a_question_the_transaction_is_an_ordinary_one(
         command.check(config)
         connection.exec_driver_sql("SELECT * FROM sale").all()
         transaction.rollback()
-    assert traffic.holds == 0
+    assert traffic.locks == 0
 
 
 def test_with_the_levels_of_sqlite3_only_a_write_begins_the_transaction(
@@ -136,4 +136,4 @@ def test_with_the_levels_of_sqlite3_only_a_write_begins_the_transaction(
     config = project(tmp_path, connection, "read idle create idle pragma idle update")
     with writer() as traffic:
         command.upgrade(config, "b")
-    assert traffic.holds == 1
+    assert traffic.locks == 1

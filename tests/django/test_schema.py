@@ -102,7 +102,7 @@ class TestRebuild:
             editor._constraint_names(Customer)
             editor.alter_field(Customer, wider, indexed)
             recorder.record_applied("shop", "0002")
-        assert (traffic.count('INSERT INTO "new__'), traffic.holds) == (2, 0)
+        assert (traffic.count('INSERT INTO "new__'), traffic.locks) == (2, 0)
         assert Customer.objects.count() == 2 + traffic.inserts
         assert len(rows()) == 2
 
@@ -118,7 +118,7 @@ class TestRebuild:
                 else:
                     customers = Customer.objects.filter(**({"pk": 1} if step == "one" else {}))
                     customers.update(name=Upper("name"))
-        assert traffic.holds == 1
+        assert traffic.locks == 1
         if steps.endswith("rebuild"):
             assert traffic.count('INSERT INTO "new__') == 1
         assert Customer.objects.count() == 2 + traffic.inserts
@@ -131,7 +131,7 @@ class TestRebuild:
             connection.schema_editor(),
         ):
             Customer.objects.update(name="twice")
-        assert (traffic.holds, traffic.is_held) == (1, False)
+        assert (traffic.locks, traffic.is_locked) == (1, False)
 
     def test_is_undone_with_its_transaction(self) -> None:
         before = rows()

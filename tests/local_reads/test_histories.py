@@ -38,7 +38,7 @@ def test_is_serializable(
     seed: int, connections: list[Connection], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        locks, "_LOCK_SECONDS", 0.0
+        locks, "_OPTIONAL_SECONDS", -1.0
     )  # who waits for a lock would keep the others from going on
     *opened, other = connections
     workload.create(other)

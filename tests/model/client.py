@@ -24,7 +24,9 @@ class Abandoned(Exception):
 class Client:
     def __init__(self, url: str, mode: Mode, program: Program) -> None:
         world = ASYNCIO if program.asyncio else SYNC
-        self.connection = world.connect(url, exactly_once=program.exactly_once, **OPTIONS[mode])
+        # With asyncio each call is another task, which would wait for a lock.
+        options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
+        self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks

@@ -17,6 +17,8 @@ the same outcome for each of its steps.
   The first INSERT may show the next key of an earlier state of its transaction, but that must not commit.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY.
+- From its first write on, a transaction of `sqlite3` has the lock. Then others cannot write, except by the queue or
+  without the driver: they get "database is locked". A restore may end the lock.
 - Any other error that SQLite does not raise is a difference.
 """
 
@@ -31,6 +33,10 @@ COMPARED = ("error", "rows", "columns", "rowcount", "lastrowid", "in_transaction
 Event = tuple[Step, Outcome]
 
 
+def _is_write(step: Step) -> bool:
+    return bool(step.sql) and step.call != "begin" and not step.is_read
+
+
 class Model:
     """Judges the steps of one client. All clients share `states` and `counts`."""
 
@@ -42,6 +48,7 @@ class Model:
         self.knows_functions = True  # false after steps that SQLite could not follow
         self.has_met_outside_ddl = False  # during the open transaction
         self.has_rival_for_keys = False  # during the open transaction
+        self.has_met_restore = False  # during the open transaction
         self.may_have_old_schema = False
         self._events: list[Event] = []  # of the open transaction
         self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
@@ -55,11 +62,29 @@ class Model:
     def _newest(self) -> int:
         return len(self.states) - 1
 
+    @property
+    def may_have_lock(self) -> bool:
+        return self.mode == "sqlite3" and any(_is_write(step) for step, _ in self._events)
+
+    @property
+    def has_lock(self) -> bool:
+        has_written = any(step.is_write and not told.error for step, told in self._events)
+        return self.mode == "sqlite3" and has_written and not self.has_met_restore
+
+    def judge_locked(self, step: Step, told: Outcome) -> bool:
+        """Like `judge`, for "database is locked" while another client has the lock."""
+        is_applied_now = not self._events or step.call == "commit"
+        if not (is_applied_now and self._may_have_written(step)):
+            raise Difference("locked without a write", f"{step}\n{told}")
+        self.counts["locked"] += 1
+        self.knows_functions = False
+        return bool(self._events)
+
     def judge(self, step: Step, told: Outcome) -> bool:
         """Raise Difference if the outcome is wrong. Return whether the transaction has failed."""
         if not self._events:
             self._first, self._functions = self._newest, self.oracle.functions
-            self.has_met_outside_ddl, self._undone = False, []
+            self.has_met_outside_ddl, self.has_met_restore, self._undone = False, False, []
             self.has_rival_for_keys, self._inserts, self._outdated = False, [], []
         if told.error == "SerializationError":
             self._judge_conflict(step, told)
@@ -155,7 +180,7 @@ class Model:
 
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]
-        return any(each.sql and each.call != "begin" and not each.is_read for each in steps)
+        return any(map(_is_write, steps))
 
     def _explain(self, state: int, step: Step, told: Outcome) -> Difference | None:
         events = [(step, told)]

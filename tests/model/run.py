@@ -76,7 +76,7 @@ class Run:
                 self._load(file)
             self.states.append(state)
             for model in self.models:
-                model.may_have_old_schema = True
+                model.may_have_old_schema = model.has_met_restore = True
         elif step.call == "shell":
             self._write_without_driver(step)
         else:
@@ -135,6 +135,17 @@ class Run:
             for model in self.models:
                 model.has_met_outside_ddl = model.may_have_old_schema = True
 
+    def _judge(self, model: Model, step: Step, told: Outcome) -> bool:
+        others = [each for each in self.models if each is not model]
+        if told.message == "database is locked" and any(each.may_have_lock for each in others):
+            return model.judge_locked(step, told)
+        before = self.states[-1]
+        has_failed = model.judge(step, told)
+        must_wait = step.call != "queue" and any(each.has_lock for each in others)
+        if must_wait and contents_of(before) != contents_of(self.states[-1]):
+            raise Difference("write in spite of a lock", str(step))
+        return has_failed
+
     def _call(self, client: Client, model: Model, step: Step) -> None:
         if not client.can_run(step) or (step.uses_state and not model.knows_functions):
             return
@@ -148,7 +159,7 @@ class Run:
             if told != Outcome():
                 raise Difference("rollback", str(told))
             model.roll_back()
-        elif model.judge(step, told):
+        elif self._judge(model, step, told):
             # After RAISE(ROLLBACK) outside of a block the transaction may be over, as in SQLite.
             must_fail = is_plain_commit or client.block or told.in_transaction
             if must_fail and not client.run(Step(step.client, "commit")).error:

@@ -7,8 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
+from tests.fake_clock import FakeClock
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, connecting
+from tests.transactions.waiting import Clock
 from tests.worlds import World
 
 TABLES = """
@@ -31,6 +33,12 @@ def connect(server: RunningServer, world: World) -> Iterator[Connect]:
         if not connection.closed:
             connection.rollback()
             connection.close()
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> Clock:
+    """The time of those who wait for a lock. The real keeper rests."""
+    return Clock(monkeypatch)
 
 
 @pytest.fixture

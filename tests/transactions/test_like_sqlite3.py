@@ -17,6 +17,7 @@ from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from tests.plain_http import PlainClient
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect
+from tests.transactions.waiting import Clock, keep
 
 LEVELS = ["", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"]
 
@@ -261,53 +262,17 @@ def test_a_write_after_an_old_read_takes_no_lock(
     stranger.commit()
 
 
-def test_impatient_programs_do_not_wait_forever_for_a_dead_one(
-    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Each of them knows nothing about the ones before."""
-    one.execute("INSERT INTO t(id) VALUES (1)")
-    with pytest.raises(OperationalError, match="database is locked"):
-        connect(isolation_level="", lock_timeout=0, max_redirects=8).execute("DELETE FROM t")
-    monkeypatch.setattr("pyrqlite._database.locks._FORGOTTEN_SECONDS", -1.0)
-    connect(isolation_level="", lock_timeout=0, max_redirects=9).execute("DELETE FROM t")
-
-
-def test_the_lock_of_a_dead_client_ends(
-    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Nobody waits for as long as it takes, but many try."""
-    monkeypatch.setattr("pyrqlite._database.locks._LOCK_SECONDS", 0.2)
-    one.execute("INSERT INTO t(id) VALUES (1)")
-    # It shares nothing with `one`, for which no keeper answers.
-    impatient = connect(isolation_level="", lock_timeout=0, max_redirects=8)
-    attempts = 0
-    while True:
-        attempts += 1
-        try:
-            impatient.execute("INSERT INTO t(id) VALUES (2)")
-            break
-        except OperationalError:
-            impatient.rollback()
-    assert attempts > 1
-    impatient.commit()
-
-
-def test_a_lock_that_was_taken_anew_is_not_overtaken(connect: Connect) -> None:
-    """Its ticket has the same number as one that another process has seen long ago."""
-    one, two = (
-        connect(isolation_level="IMMEDIATE", lock_timeout=0, max_redirects=limit)
-        for limit in (7, 8)
-    )
-    for _ in range(2):
+def test_a_lock_that_was_taken_anew_is_not_overtaken(connect: Connect, clock: Clock) -> None:
+    """Its ticket has the same number and counter as the one that the waiter has watched."""
+    one = connect(isolation_level="IMMEDIATE", max_redirects=7)
+    two = connect(isolation_level="IMMEDIATE", lock_timeout=0, max_redirects=8)
+    clock.each_round = lambda: keep(one)
+    for _ in range(5):
         one.execute("INSERT INTO t(a) VALUES (1)")
         with pytest.raises(OperationalError, match="database is locked"):
             two.execute("INSERT INTO t(a) VALUES (1)")
         two.rollback()
         one.commit()
-        two.execute("INSERT INTO t(a) VALUES (1)")
-        two.commit()
-        seen = two.session.database.locks._first_since
-        seen.update({first: since - 60 for first, since in seen.items()})
 
 
 def test_a_lost_lock_costs_a_conflict_and_no_data(connect: Connect, other: Connection) -> None:
@@ -315,7 +280,7 @@ def test_a_lost_lock_costs_a_conflict_and_no_data(connect: Connect, other: Conne
     other.execute("INSERT INTO t VALUES (1, 5, NULL)")
     one.execute("BEGIN IMMEDIATE")
     (value,) = one.execute("SELECT a FROM t WHERE id = 1").fetchone()
-    other.execute("UPDATE t SET a = 7")  # it does not wait for the lock
+    other.execute("UPDATE t SET a = 7", queue=True, wait=True)  # it does not wait for the lock
     one.execute("UPDATE t SET a = ? WHERE id = 1", (value + 1,))
     for _ in range(2):  # a program may repeat only the commit
         with pytest.raises(OperationalError, match="database is locked"):

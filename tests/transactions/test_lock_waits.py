@@ -9,8 +9,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database import locks
-from pyrqlite._database.lock_queue import LocalQueue, new_holder
+from pyrqlite._database import locks, tickets
+from pyrqlite._database.lock_queue import LocalQueue
+from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._transport.io import Request, Sleep
 from tests.plain_http import send_once
@@ -34,7 +35,7 @@ class Sleeps(list[float]):
 def sleeps(monkeypatch: pytest.MonkeyPatch) -> Sleeps:
     noted = Sleeps()
     monkeypatch.setattr(locks, "Sleep", noted)
-    monkeypatch.setattr(locks, "_LOCK_SECONDS", 60.0)
+    monkeypatch.setattr(locks, "BEAT_SECONDS", 60.0)
     return noted
 
 
@@ -65,7 +66,7 @@ def test_a_waiter_of_another_process_backs_off(
 ) -> None:
     one.lock("report")
     one.rollback()
-    other.execute(f"INSERT INTO {QUEUE} (name, holder) VALUES ('lock report', ?)", [new_holder()])
+    other.run(send_repeatable(other.session, [tickets.take(7, ["lock report"])]))
 
     def release_after_a_second(_: Request) -> None:
         if sum(sleeps) >= 1:
@@ -80,9 +81,9 @@ def test_a_waiter_of_another_process_backs_off(
 
 def test_only_those_are_woken_whose_turn_it_is() -> None:
     queue = LocalQueue()
-    queue.join(frozenset("ab"), "holder")
-    wakeups = [queue.join(frozenset(name), str(place)) for place, name in enumerate("aab")]
-    queue.leave("holder")
+    holder = queue.join(frozenset("ab"))
+    wakeups = [queue.join(frozenset(name)).wakeup for name in "aab"]
+    queue.leave(holder)
     assert [each.done() for each in wakeups] == [True, False, True]
 
 
@@ -90,8 +91,8 @@ def test_only_those_are_woken_whose_turn_it_is() -> None:
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_does_not_wait_to_be_woken_by_its_parent() -> None:
     queue = LocalQueue()
-    queue.join(frozenset("a"), "parent")
+    queue.join(frozenset("a"))
     if not (child := os.fork()):
-        os._exit(queue.is_wanted(frozenset("a")))
+        os._exit(queue.count(frozenset("a")))
     assert os.waitpid(child, 0)[1] == 0
-    assert queue.is_wanted(frozenset("a"))
+    assert queue.count(frozenset("a"))

@@ -108,7 +108,7 @@ def test_a_failed_transaction_stays_failed_and_has_no_lock(
     other.execute("INSERT INTO item VALUES (1, 2, '')")
     with pytest.raises(SerializationError):
         one.execute("SELECT * FROM item")
-    assert transaction.lock.holder is None
+    assert not transaction.lock.is_taken
     one.execute("ROLLBACK TO s")
     with pytest.raises(OperationalError, match="has to be rolled back"):
         one.execute("SELECT 1")

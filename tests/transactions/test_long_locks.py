@@ -1,8 +1,4 @@
-"""A living transaction keeps its lock, and a dead one loses it.
-
-Connections with different `max_redirects` share nothing, like those of two processes. The tests run the rounds
-of the keeper themselves, and the clock of the waiters moves only when they sleep.
-"""
+"""A living transaction keeps its lock, and a dead one loses it."""
 
 from __future__ import annotations
 
@@ -10,9 +6,7 @@ import asyncio
 import gc
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any
 
@@ -20,56 +14,20 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, OperationalError, _lock_keeper, aio
-from pyrqlite._database import lock_queue, locks
+from pyrqlite._database import tickets
+from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._runner import run
-from pyrqlite._transport.io import Request, Sleep
-from tests.fake_clock import FakeClock
+from pyrqlite._transport.io import Request, Response, SendAll, SendResult
+from pyrqlite.node import Node
 from tests.rqlited import wait_until
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
-from tests.worlds import SYNC, World
+from tests.transactions.waiting import PROCESSES, Clock, keep
+from tests.worlds import one_world
 
 INSERT = "INSERT INTO t(a) VALUES (1)"
-PROCESSES = pytest.mark.parametrize("process", [-1, 8], ids=["same process", "other process"])
-
-
-class Clock:
-    """The time of waiters. `each_round` is called twice in each of its seconds."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-        self.each_round: Callable[[], object] = lambda: None
-
-    def sleep(self, seconds: float, wakeup: Future[None] | None = None) -> Sleep:
-        before, self.now = self.now, self.now + max(seconds, 0.1)
-        if int(before * 2) != int(self.now * 2):
-            self.each_round()
-        return Sleep(0)
-
-
-@pytest.fixture
-def world() -> World:
-    return SYNC
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> Clock:
-    made = Clock()
-    times = SimpleNamespace(monotonic=lambda: made.now, perf_counter=lambda: made.now)
-    times.time = time.time
-    monkeypatch.setattr(locks, "time", times)
-    monkeypatch.setattr(lock_queue, "time", times)
-    monkeypatch.setattr(locks, "Sleep", made.sleep)
-    return made
-
-
-def keep(connection: Connection) -> None:
-    """Run one round of the keeper of this connection's process."""
-    session = connection.session
-    queue = session.database.locks
-    flow = _lock_keeper.keep_locks(session, queue.holders() | queue.abandoned)
-    run(flow, session.cluster.transport.send)
+world = one_world
 
 
 @PROCESSES
@@ -96,19 +54,32 @@ def test_a_living_holder_keeps_its_lock(
     assert clock.now < 7
 
 
-def test_waiters_that_give_up_at_once_overtake_only_the_dead(
-    connect: Connect, clock: Clock
+@pytest.mark.parametrize("level", ["IMMEDIATE", None, "AUTOCOMMIT"])
+def test_a_waiter_gives_up_only_after_a_sign_of_life(
+    level: str | None, connect: Connect, clock: Clock
 ) -> None:
+    """Else writers that each wait only for a moment would never evict the dead."""
     holder = connect(isolation_level="")
-    waiter = connect(isolation_level="IMMEDIATE", lock_timeout=0.01, max_redirects=8)
+    waiter = connect(isolation_level=level, lock_timeout=0, max_redirects=8)
     holder.execute(INSERT)
-    for _ in range(3):
-        keep(holder)
-        clock.now += 100
-        with pytest.raises(OperationalError, match="database is locked"):
-            waiter.execute(INSERT)
-    clock.now += 3
+    clock.each_round = lambda: keep(holder)
+    with pytest.raises(OperationalError, match="database is locked"):
+        waiter.execute(INSERT)
+    assert clock.now == 0.5
+    clock.each_round = lambda: None
     waiter.execute(INSERT)
+    assert clock.now == 2.5
+
+
+@pytest.mark.parametrize("level", ["", "AUTOCOMMIT"])
+def test_many_dead_cost_no_more_than_one(
+    level: str, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    one.lock("report")
+    dead = [tickets.take(each, tickets.WHOLE_DATABASE) for each in range(20)]
+    one.run(send_repeatable(one.session, [*dead, tickets.SET_GATE]))
+    connect(isolation_level=level).execute(INSERT)
+    assert clock.now == 2
 
 
 def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clock) -> None:
@@ -116,7 +87,7 @@ def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clo
     clock.each_round = lambda: keep(holder) if clock.now < 5 else None
     holder.execute(INSERT)
     waiter.execute(INSERT)
-    assert 6.5 < clock.now < 8
+    assert 6.5 <= clock.now <= 7
     waiter.commit()
     assert query(waiter, f"SELECT * FROM {QUEUE}") == []
 
@@ -126,10 +97,10 @@ def test_a_waiter_that_was_overtaken_waits_again(
 ) -> None:
     holder, waiter = connect(), connect(lock_timeout=3, max_redirects=8)
     holder.lock("report")
-    [(name,)] = query(other, f"SELECT holder FROM {QUEUE}")
+    [(name,)] = query(other, f"SELECT ticket FROM {QUEUE}")
 
     def overtake_waiter() -> None:
-        other.execute(f"DELETE FROM {QUEUE} WHERE holder <> ?", [name])
+        other.execute(f"DELETE FROM {QUEUE} WHERE ticket <> ?", [name])
         keep(holder)
 
     clock.each_round = overtake_waiter
@@ -142,11 +113,11 @@ def test_a_stalled_cluster_does_not_count_against_the_holder(
 ) -> None:
     holder = connect(isolation_level="")
     waiter = connect(isolation_level="", lock_timeout=12, max_redirects=8)
-    clock.each_round = lambda: keep(holder) if clock.now > 9 else None
+    clock.each_round = lambda: keep(holder) if clock.now > 8 else None
     holder.execute(INSERT)
 
     def stall(_: Request) -> None:
-        if 1.5 < clock.now < 8:
+        if 1 <= clock.now < 8:
             clock.now = 8
 
     counting(waiter).before = stall
@@ -154,14 +125,12 @@ def test_a_stalled_cluster_does_not_count_against_the_holder(
         waiter.execute(INSERT)
 
 
-def test_an_answer_that_comes_just_before_the_overtaking_counts(
-    connect: Connect, clock: Clock
-) -> None:
+def test_a_beat_that_comes_just_before_the_eviction_counts(connect: Connect, clock: Clock) -> None:
     holder = connect(isolation_level="")
     waiter = connect(isolation_level="", lock_timeout=4, max_redirects=8)
     holder.execute(INSERT)
     counting(waiter).before = lambda sent: (
-        keep(holder) if b"IN (SELECT" in (sent.body or b"") else None
+        keep(holder) if b"AND beats = ?" in (sent.body or b"") else None
     )
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.execute(INSERT)
@@ -205,7 +174,7 @@ def test_a_forked_process_neither_keeps_nor_ends_the_lock_of_its_parent(one: Con
     assert session.transaction is not None
     if not (child := os.fork()):
         session.transaction.rollback()
-        os._exit(len(session.database.locks.kept() | session.database.locks.abandoned))
+        os._exit(len(session.database.locks.tickets()) + session.database.locks.has_forgotten)
     assert os.waitpid(child, 0)[1] == 0
 
 
@@ -215,7 +184,7 @@ def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
 ) -> None:
     idle, waiter = connect(), connect(max_redirects=process)
     clock.each_round = lambda: keep(idle)
-    idle.session.contended_names = lock_queue.named_lock("report")
+    idle.session.contended_names = tickets.named_lock("report")
     idle.execute("SELECT * FROM t")
     waiter.lock("report")
     assert 2 <= clock.now < 3
@@ -228,12 +197,12 @@ def test_the_lock_after_a_conflict_is_not_worth_a_long_wait(
     holder, reader = connect(), connect(max_redirects=process)
     clock.each_round = lambda: keep(holder)
     holder.lock("report")
-    tickets = query(other, f"SELECT * FROM {QUEUE}")
-    reader.session.contended_names = lock_queue.named_lock("report")
+    before = query(other, f"SELECT ticket, number FROM {QUEUE}")
+    reader.session.contended_names = tickets.named_lock("report")
     reader.execute("SELECT * FROM t")
     assert 3 <= clock.now < 4
     keep(holder)
-    assert query(other, f"SELECT * FROM {QUEUE}") == tickets
+    assert query(other, f"SELECT ticket, number FROM {QUEUE}") == before
 
 
 def test_a_write_makes_the_lock_after_a_conflict_one_to_keep(
@@ -270,12 +239,10 @@ def test_an_old_lock_after_a_conflict_is_kept_if_nobody_has_overtaken_it(
     holder.session.has_conflicted = True
     holder.execute("BEGIN")
     holder.execute("SELECT * FROM t")
-    tickets = query(other, f"SELECT * FROM {QUEUE}")
-    [(name,)] = query(other, f"SELECT holder FROM {QUEUE}")
-    other.execute(f"INSERT INTO {QUEUE} (name, holder) VALUES ('_pyrqlite_challenge 0', ?)", [name])
+    before = query(other, f"SELECT ticket, number FROM {QUEUE}")
     clock.now += 2
     holder.execute(INSERT)
-    assert query(other, f"SELECT * FROM {QUEUE}") == tickets
+    assert query(other, f"SELECT ticket, number FROM {QUEUE}") == before
 
 
 def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
@@ -283,70 +250,98 @@ def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
 ) -> None:
     holder, waiter = connect(), connect(lock_timeout=1)
     holder.lock("report")
-    waiter.session.contended_names = lock_queue.named_lock("another")
+    waiter.session.contended_names = tickets.named_lock("another")
     waiter.execute("SELECT * FROM t")
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.lock("report")
 
 
-def test_a_holder_that_nobody_waits_for_only_reads(one: Connection) -> None:
-    one.lock("report")
-    sent = counting(one)
-    keep(one)
-    assert sent.paths == ["/db/query"]
-
-
-def test_one_thread_answers_for_all_transactions(
-    connect: Connect, other: Connection, monkeypatch: pytest.MonkeyPatch
+def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
+    one: Connection, other: Connection, clock: Clock
 ) -> None:
-    monkeypatch.setattr(_lock_keeper, "_ROUND_SECONDS", 0.01)
+    one.lock("old")
+    [(old,)] = query(other, f"SELECT ticket FROM {QUEUE}")
+    one.commit()
+    one.lock("report")
+    restored = [tickets.take(old, tickets.WHOLE_DATABASE), tickets.take(7, ["foreign"])]
+    other.run(send_repeatable(other.session, [*restored, tickets.SET_GATE]))
+    keep(one)
+    found = query(other, f"SELECT name, beats FROM {QUEUE} ORDER BY name")
+    assert found == [("foreign", 0), ("lock report", 1)]
+    other.execute(INSERT)
+    assert clock.now == 0
+
+
+def test_a_late_beat_deletes_no_later_ticket(one: Connection, other: Connection) -> None:
+    late = one.session.database.locks.forget()
+    one.lock("report")
+    other.run(send_repeatable(other.session, [late]))
+    assert query(other, f"SELECT name FROM {QUEUE}") == [("lock report",)]
+
+
+def test_the_keeper_asks_the_other_nodes_if_the_leader_is_silent(
+    one: Connection, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one.lock("report")
+    session, others = one.session, [Node.parse(f"http://other:{port}") for port in (1, 2)]
+    [leader] = session.cluster.nodes.known
+    nodes = SimpleNamespace(proxy=None, known=[leader, *others], choose=lambda _: leader)
+    asked: list[tuple[list[Node], float]] = []
+
+    def send_all(step: SendAll, _: object) -> list[SendResult]:
+        asked.append(([each.node for each in step.sends], step.seconds))
+        assert not any(each.request.wants_redirect for each in step.sends)
+        answer = Response(200, {}, b'{"results": []}', others[0])
+        return [SendResult(others[0], answer, 0.0)] if len(asked) > 1 else []
+
+    with monkeypatch.context() as patch:
+        patch.setattr(session.cluster, "nodes", nodes)
+        flow = _lock_keeper.beat(session, {*session.database.locks.tickets()})
+        run(flow, session.cluster.transport.send, send_all=send_all)
+    assert asked == [([leader], 0.5), (others, 0.5)]
+
+
+@pytest.fixture
+def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threading.Thread]]]:
+    """Let real threads keep the locks, and end them after the test. It returns those that run."""
+    monkeypatch.setattr(_lock_keeper, "BEAT_SECONDS", 0.05)
     before = set(threading.enumerate())
+
+    def running() -> list[threading.Thread]:
+        return [each for each in {*threading.enumerate()} - before if "locks" in each.name]
+
+    yield running
+    monkeypatch.setattr(_lock_keeper, "_IDLE_SECONDS", 0.0)
+    wait_until(lambda: not running(), what="the end of the threads")
+
+
+def test_one_thread_beats_for_all_transactions(
+    connect: Connect, other: Connection, keepers: Callable[[], list[threading.Thread]]
+) -> None:
     holder = connect(max_redirects=11)
     for _ in range(3):
         holder.commit()
         holder.lock("report")
-    (keeper,) = [each for each in {*threading.enumerate()} - before if "locks" in each.name]
-    with pytest.raises(OperationalError, match="database is locked"):
-        connect(lock_timeout=0).lock("report")
-    wait_until(lambda: not query(other, str(lock_queue.challenged())), what="the answer")
+    assert len(keepers()) == 1
+    wait_until(lambda: query(other, f"SELECT beats FROM {QUEUE}") > [(1,)], what="two beats")
     holder.commit()
-    monkeypatch.setattr(_lock_keeper, "_IDLE_SECONDS", 0.0)
-    wait_until(lambda: not keeper.is_alive(), what="the end of the thread")
 
 
-@pytest.fixture
-def fast_keeper(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Let real threads keep the locks, and end them after the test. No waiter overtakes."""
-    monkeypatch.setattr(_lock_keeper, "_ROUND_SECONDS", 0.01)
-    monkeypatch.setattr(locks._LockTimer, "is_unanswered", lambda *_: False)
-    monkeypatch.setattr(locks, "_CHALLENGE_PART", 0.01)
-    before = set(threading.enumerate())
-    yield
-    monkeypatch.setattr(_lock_keeper, "_IDLE_SECONDS", 0.0)
-    keepers = [each for each in {*threading.enumerate()} - before if "locks" in each.name]
-    wait_until(lambda: not any(each.is_alive() for each in keepers), what="the end of the threads")
-
-
-@pytest.mark.usefixtures("fast_keeper")
 @PROCESSES
-def test_a_connection_in_a_reference_cycle_loses_its_lock(
-    process: int, server: RunningServer, connect: Connect
+def test_a_connection_in_a_reference_cycle_loses_its_lock_when_python_collects_it(
+    process: int, server: RunningServer, connect: Connect, other: Connection, clock: Clock
 ) -> None:
-    waiter = connect(lock_timeout=30, max_redirects=process)
-    thresholds = gc.get_threshold()
-    gc.set_threshold(0)  # as in a process that is idle
-    try:
-        cycle: list[Any] = [pyrqlite.connect(server.url)]
-        cycle[0].lock("report")
-        cycle.append(cycle)
-        del cycle
-        waiter.lock("report")
-    finally:
-        gc.set_threshold(*thresholds)
-    waiter.commit()
+    cycle: list[Any] = [pyrqlite.connect(server.url)]
+    cycle[0].lock("report")
+    cycle.append(cycle)
+    del cycle
+    gc.collect()
+    clock.each_round = lambda: keep(other)
+    connect(max_redirects=process).lock("report")
+    assert clock.now < 1
 
 
-@pytest.mark.usefixtures("fast_keeper")
+@pytest.mark.usefixtures("keepers")
 def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     rounds: list[object] = []
 
@@ -354,8 +349,8 @@ def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.Mon
         rounds.append(arguments)
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(_lock_keeper, "keep_locks", fail)
-    holder = connect()
+    monkeypatch.setattr(_lock_keeper, "beat", fail)
+    holder = connect(max_redirects=12)
     holder.lock("report")
     wait_until(lambda: len(rounds) > 1, what="another round")
     holder.commit()

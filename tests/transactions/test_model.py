@@ -66,7 +66,7 @@ class TestInterleaved:
     @pytest.fixture(autouse=True)
     def _nobody_waits(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Who waits for a lock would keep the one that has it from going on."""
-        monkeypatch.setattr(locks, "_LOCK_SECONDS", 0.0)
+        monkeypatch.setattr(locks, "_OPTIONAL_SECONDS", -1.0)
 
     @pytest.mark.parametrize("seed", SEEDS)
     def test_is_serializable(self, seed: int, connect: Connect, other: Connection) -> None:

@@ -70,30 +70,17 @@ def test_any_name_of_a_table(database: Database, table: str) -> None:
     assert database.ask(changed_regions(4, [Region(f"{table}*")])) == [(f"{table}*", 5)]
 
 
-def test_writes_wait_while_there_is_a_hold(database: Database) -> None:
-    second = 1_000_000
-    database.ask(versions.hold(5 * second))
+def test_writes_wait_while_the_gate_is_closed(database: Database) -> None:
+    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 1)", str(versions.GATE)])
     for seen in ({}, {Region("a*"): 9}):
         with pytest.raises(sqlite3.OperationalError) as caught:
-            database.ask(check_and_note({Region("b*")}, seen, 5 * second + 7))
-        assert versions.is_held(str(caught.value))
+            database.ask(check_and_note({Region("b*")}, seen, 1 << 60))
+        assert versions.is_locked(str(caught.value))
         assert not is_conflict(str(caught.value))
-    database.ask(
-        check_and_note({Region("its own")}, {Region("a*"): 9}, 5 * second + 8, waits=False)
-    )
-    database.ask(check_and_note({Region("a second later")}, {Region("a*"): 9}, 6 * second + 7))
-    database.ask(versions.hold(8 * second))
-    database.ask(versions.END_HOLD)
-    database.ask(check_and_note({Region("b*")}, {}, 8 * second + 1))
-    assert "=" not in times(database)
-
-
-def test_a_hold_is_old_when_its_time_is_up(database: Database) -> None:
-    database.ask(versions.hold(10))
-    database.ask(versions.end_old_hold(9, 10))
-    assert "=" in times(database)
-    database.ask(versions.end_old_hold(10, 10))
-    assert "=" not in times(database)
+    database.ask(check_and_note({Region("its own")}, {Region("a*"): 9}, 8, waits=False))
+    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 0)", str(versions.GATE)])
+    database.ask(check_and_note({Region("b*")}, {}, 9))
+    assert times(database)["b*"] == 9
 
 
 def test_a_note_with_its_watermark_does_not_look_like_a_restore(

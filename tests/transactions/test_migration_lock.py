@@ -1,70 +1,26 @@
-"""Other writers wait as long as a migration lives, and no longer.
-
-Connections with different `max_redirects` share nothing, like those of two processes. Time passes only when a
-writer sleeps: then the end of the hold comes nearer.
-"""
+"""Other writers wait as long as a migration lives, and no longer."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from types import SimpleNamespace
+import time
 
 import pytest
 
-from pyrqlite import Connection, OperationalError, SerializationError, _lock_keeper
+from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.send import send_request
-from pyrqlite._database import holds
+from pyrqlite._database import locks
 from pyrqlite._database.session import send_repeatable
-from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._runner import run
+from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
 from pyrqlite._transport.io import Flow, Request, Response, Sleep
 from tests.fake_clock import FakeClock
 from tests.transactions.clients import Connect, query
-from tests.worlds import SYNC, World
+from tests.transactions.waiting import Clock, keep
+from tests.worlds import one_world
 
 INSERT = "INSERT INTO t(a) VALUES (1)"
-HOLD = f"SELECT n FROM {VERSIONS} WHERE name = '='"
-
-
-class Clock:
-    """The time of writers. Each pause takes two seconds, and ends with `each_round`."""
-
-    def __init__(self, connection: Connection) -> None:
-        self.now = 0
-        self.each_round: Callable[[], object] = lambda: None
-        self._connection = connection
-
-    def move_hold(self, seconds: int) -> None:
-        move = f"UPDATE {VERSIONS} SET n = n + {seconds * 1_000_000} WHERE name = '='"
-        self._connection.run(send_repeatable(self._connection.session, [move]))
-
-    def sleep(self, seconds: float) -> Sleep:
-        self.now += 2
-        self.move_hold(-2)
-        self.each_round()
-        return Sleep(0)
-
-
-@pytest.fixture
-def world() -> World:
-    return SYNC
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch, other: Connection) -> Clock:
-    made = Clock(other)
-    times = SimpleNamespace(monotonic=lambda: made.now)
-    monkeypatch.setattr("pyrqlite._database.send_write.time", times)
-    monkeypatch.setattr(holds, "Sleep", made.sleep)
-    return made
-
-
-def keep(connection: Connection) -> None:
-    """Run one round of the keeper of this connection's process."""
-    session = connection.session
-    flow = _lock_keeper.keep_locks(session, session.database.locks.holders())
-    run(flow, session.cluster.transport.send)
+TICKETS = f"SELECT * FROM {QUEUE}"
+world = one_world
 
 
 def fill(connection: Connection) -> None:
@@ -81,11 +37,11 @@ def test_a_writer_waits_for_a_long_migration(
 ) -> None:
     writer = connect(autocommit=True, max_redirects=process)
     fill(one)
-    clock.each_round = lambda: keep(one) if clock.now < 30 else one.commit()
+    clock.each_round = lambda: keep(one) if clock.now < 12 else one.commit()
     writer.execute(INSERT)
-    assert clock.now == 30
+    assert clock.now == 12
     assert query(writer, "SELECT a, c FROM t") == [(1, 1), (1, None)]
-    assert not one.session.database.locks.holders()
+    assert not one.session.database.locks.tickets()
 
 
 @pytest.mark.parametrize("exactly_once", [False, True])
@@ -94,31 +50,27 @@ def test_a_writer_gives_up_after_its_lock_timeout(
     one: Connection, connect: Connect, clock: Clock, autocommit: bool, exactly_once: bool
 ) -> None:
     writer = connect(
-        autocommit=autocommit, exactly_once=exactly_once, lock_timeout=15, max_redirects=8
+        autocommit=autocommit, exactly_once=exactly_once, lock_timeout=4, max_redirects=8
     )
     writer.execute("INSERT INTO u(name) VALUES ('first')")
     writer.commit()
     fill(one)
     clock.each_round = lambda: keep(one)
-    with pytest.raises(OperationalError, match=r"(?s)database is locked.*A migration"), writer:
+    with pytest.raises(OperationalError, match=r"(?s)database is locked.*lock_timeout"), writer:
         writer.execute(INSERT)
-    assert clock.now == 16
+    assert clock.now == 4
     one.commit()
     assert query(one, "SELECT a, c FROM t") == [(1, 1)]
 
 
-@pytest.mark.parametrize("ahead", [0, 3600], ids=["same clocks", "its clock was ahead"])
-def test_the_hold_of_a_lost_connection_ends(
+@pytest.mark.parametrize("ahead", [0, 3600], ids=["same clocks", "a clock was ahead"])
+def test_the_lock_of_a_dead_migration_ends(
     one: Connection, connect: Connect, clock: Clock, ahead: int
 ) -> None:
-    is_alive = [True]
-    one.session.is_alive = lambda: is_alive[0]
+    one.session.database.clock.latest = time.time_ns() // 1000 + ahead * 1_000_000
     fill(one)
-    clock.move_hold(ahead)
-    is_alive[0] = False
-    clock.each_round = lambda: keep(one)
     connect(autocommit=True, max_redirects=8).execute(INSERT)
-    assert clock.now <= holds.LEASE_SECONDS + 2
+    assert clock.now == 2
 
 
 def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
@@ -130,12 +82,12 @@ def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
     with one.migration():
         one.execute("CREATE TABLE child (t REFERENCES t)")
     assert query(one, "PRAGMA foreign_key_check") == []
-    clock.each_round = lambda: keep(one) if clock.now < 30 else one.commit()
+    clock.each_round = lambda: keep(one) if clock.now < 12 else one.commit()
     writer.execute(INSERT)
-    assert clock.now == 30
+    assert clock.now == 12
 
 
-def test_the_first_migration_of_a_database_has_a_hold_too(
+def test_the_first_migration_of_a_database_has_the_lock_too(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
     one.run(send_repeatable(one.session, [f"DROP TABLE {VERSIONS}"]))
@@ -143,20 +95,12 @@ def test_the_first_migration_of_a_database_has_a_hold_too(
     with migrator.migration():
         migrator.execute("CREATE TABLE child (t REFERENCES t)")
     assert query(migrator, "SELECT count(*) FROM t") == [(0,)]
-    clock.each_round = lambda: keep(migrator) if clock.now < 30 else migrator.commit()
+    clock.each_round = lambda: keep(migrator) if clock.now < 12 else migrator.commit()
     connect(autocommit=True, max_redirects=8).execute(INSERT)
-    assert clock.now == 30
+    assert clock.now == 12
 
 
-def test_a_late_renewal_begins_no_hold(one: Connection) -> None:
-    fill(one)
-    assert query(one, HOLD)
-    one.rollback()
-    one.run(holds.renew_lease(one.session))
-    assert not query(one, HOLD)
-
-
-def test_it_does_not_wait_for_a_writer_that_it_holds_up(connect: Connect) -> None:
+def test_it_does_not_wait_for_a_writer_that_waits_for_it(connect: Connect) -> None:
     migration, writer = connect(lock_timeout=0), connect()
     fill(migration)
     writer.execute("SELECT n FROM u WHERE id = 1 FOR UPDATE")
@@ -164,7 +108,7 @@ def test_it_does_not_wait_for_a_writer_that_it_holds_up(connect: Connect) -> Non
     migration.commit()
 
 
-def test_like_sqlite3_it_has_the_lock_before_the_hold(connect: Connect) -> None:
+def test_like_sqlite3_it_has_the_lock_before_it_writes(connect: Connect) -> None:
     migration = connect(isolation_level="")
     migration.execute("BEGIN")
     with migration.migration():
@@ -177,12 +121,12 @@ def test_like_sqlite3_it_has_the_lock_before_the_hold(connect: Connect) -> None:
 
 
 def test_a_commit_that_waits_beyond_its_deadline_stays_failed(
-    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch
+    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer = connect(deadline=600, max_redirects=8)
     fill(one)
     writer.execute("INSERT INTO u(name) VALUES ('late')")
-    monkeypatch.setattr(holds, "Sleep", lambda _: Sleep(600))
+    monkeypatch.setattr(locks, "Sleep", lambda _: Sleep(600))
     for _ in range(2):
         with pytest.raises(OperationalError, match="deadline of 600 s"):
             writer.commit()
@@ -201,10 +145,10 @@ def test_a_waiting_write_is_not_sent_again_and_again(
         return send_request(cluster, request)
 
     monkeypatch.setattr("pyrqlite._database.session.send_request", send)
-    clock.each_round = lambda: keep(one) if clock.now < 30 else one.rollback()
+    clock.each_round = lambda: keep(one) if clock.now < 12 else one.rollback()
     writer.execute("INSERT INTO u(name) VALUES (?)", ["a large value"])
-    assert clock.now == 30
-    assert sum(b"a large value" in body for body in bodies) == 3
+    assert clock.now == 12
+    assert sum(b"a large value" in body for body in bodies) == 2
 
 
 def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
@@ -219,7 +163,7 @@ def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
     writer.execute("UPDATE u SET n = ? WHERE id = 77", [balance + 1])
 
     def write_without_note() -> None:
-        if clock.now == 4:
+        if clock.now == 1:
             one.run(send_repeatable(one.session, ["UPDATE u SET n = 150 WHERE id = 77"]))
             one.rollback()
 
@@ -239,41 +183,9 @@ def test_a_migration_that_cannot_commit_any_more_is_not_kept(
     monkeypatch.setattr("pyrqlite._transaction.run.write_in", press_ctrl_c)
     with pytest.raises(KeyboardInterrupt):
         one.execute(INSERT)
-    assert not one.session.database.locks.holders()
+    assert not one.session.database.locks.tickets()
     one.rollback()
-    assert not query(one, HOLD)
-
-
-def test_a_forked_process_leaves_the_hold_to_its_parent(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    fill(one)
-    monkeypatch.setattr("pyrqlite._database.locks.os", SimpleNamespace(getpid=lambda: -1))
-    one.rollback()
-    assert query(other, HOLD)
-
-
-def test_a_commit_looks_again_after_a_short_wait(
-    one: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock
-) -> None:
-    fake_clock.be_slow()
-    monkeypatch.setattr("pyrqlite._database.send_write.time", SimpleNamespace(monotonic=lambda: 0))
-    writer = connect(max_redirects=8)
-    writer.execute("INSERT INTO u(id, name, n) VALUES (77, 'account', 100)")
-    writer.commit()
-    fill(one)
-    [(balance,)] = writer.execute("SELECT n FROM u WHERE id = 77").fetchall()
-    writer.execute("UPDATE u SET n = ? WHERE id = 77", [balance + 1])
-
-    def write_without_note(_: float) -> Sleep:
-        one.run(send_repeatable(one.session, ["UPDATE u SET n = 150 WHERE id = 77"]))
-        one.rollback()
-        return Sleep(0)
-
-    monkeypatch.setattr(holds, "Sleep", write_without_note)
-    with pytest.raises(SerializationError):
-        writer.commit()
-    assert query(one, "SELECT n FROM u WHERE id = 77") == [(150,)]
+    assert not query(one, TICKETS)
 
 
 def test_after_an_empty_block_a_savepoint_begins_and_ends_a_transaction(

@@ -1,0 +1,232 @@
+"""A transaction that has locked the database cannot lose to any writer of this driver."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from pyrqlite import Connection, IntegrityError, OperationalError
+from pyrqlite._database import tickets
+from pyrqlite._database.session import send_repeatable
+from pyrqlite._database.versions import GATE
+from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
+from pyrqlite._transport.io import Request
+from tests.plain_http import send_once
+from tests.servers import RunningServer
+from tests.transactions.clients import Connect, counting, query
+from tests.transactions.waiting import PROCESSES, Clock, keep
+from tests.worlds import one_world
+
+world = one_world
+ADD = "UPDATE t SET a = a + 50 WHERE id = 1"
+
+
+def in_transaction(writer: Connection) -> None:
+    with writer.transaction():
+        writer.execute(ADD)
+
+
+def with_row_lock(writer: Connection) -> None:
+    with writer.transaction():
+        writer.execute("SELECT * FROM u WHERE id = 1 FOR UPDATE")
+        writer.execute(ADD)
+
+
+def with_keys_off(writer: Connection) -> None:
+    writer.execute("PRAGMA foreign_keys = OFF")
+    writer.execute(ADD)
+
+
+WRITES: dict[str, Callable[[Connection], object]] = {
+    "single": lambda writer: writer.execute(ADD),
+    "many": lambda writer: writer.executemany("UPDATE t SET a = a + ?", [(20,), (30,)]),
+    "script": lambda writer: writer.executescript(f"{ADD}; DELETE FROM u"),
+    "returning": lambda writer: writer.execute(f"{ADD} RETURNING a"),
+    "commit": in_transaction,
+    "row lock": with_row_lock,
+    "keys off": with_keys_off,
+}
+
+
+@pytest.fixture
+def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
+    """It has locked the database, and has changed what it has read."""
+    other.execute("CREATE TABLE child (t REFERENCES t)")
+    other.execute("INSERT INTO t(id, a) VALUES (1, 100)")
+    one.execute("BEGIN IMMEDIATE")
+    [(balance,)] = query(one, "SELECT a FROM t WHERE id = 1")
+    one.execute("UPDATE t SET a = ? WHERE id = 1", [balance - 10])
+    clock.each_round = lambda: keep(one) if clock.now < 3 else one.commit()
+    return one
+
+
+def gate(connection: Connection) -> int:
+    return int(query(connection, f"SELECT n FROM {VERSIONS} WHERE name = ?", str(GATE))[0][0])
+
+
+@pytest.mark.parametrize(("process", "exactly_once"), [(-1, True), (8, False), (8, True)])
+@pytest.mark.parametrize("kind", WRITES)
+def test_each_kind_of_write_waits(
+    kind: str, process: int, exactly_once: bool, holder: Connection, connect: Connect, clock: Clock
+) -> None:
+    writer = connect(autocommit=True, max_redirects=process, exactly_once=exactly_once)
+    WRITES[kind](writer)
+    assert clock.now == 3
+    assert query(writer, "SELECT a FROM t") == [(140,)]
+    assert (query(writer, f"SELECT * FROM {QUEUE}"), gate(writer)) == ([], 0)
+
+
+@pytest.mark.parametrize("sql", ["ALTER TABLE t ADD COLUMN c", "VACUUM"])
+def test_ddl_waits(sql: str, holder: Connection, other: Connection, clock: Clock) -> None:
+    other.execute(sql)
+    assert clock.now == 3
+    assert query(other, "SELECT a FROM t") == [(90,)]
+    assert query(other, f"SELECT * FROM {QUEUE}") == []
+
+
+def test_what_changes_nothing_does_not_wait(
+    holder: Connection, other: Connection, clock: Clock
+) -> None:
+    other.execute("CREATE TABLE IF NOT EXISTS t (a)")
+    other.executescript("SELECT 1; SELECT 2")
+    assert clock.now == 0
+
+
+def test_queued_writes_and_reservations_do_not_wait(
+    holder: Connection, other: Connection, connect: Connect, clock: Clock
+) -> None:
+    version = f"SELECT n FROM {VERSIONS} WHERE name = 'k*'"
+    before = query(other, version)
+    other.execute("INSERT INTO k VALUES ('a', 1)", queue=True, wait=True)
+    assert query(other, version) > before
+    assert holder.execute("INSERT INTO u(name) VALUES ('a')").lastrowid
+    assert connect(max_redirects=8).execute("INSERT INTO u(name) VALUES ('b')").lastrowid
+    holder.commit()
+    assert clock.now == 0
+
+
+@pytest.mark.parametrize("level", [None, "AUTOCOMMIT"])
+def test_without_a_lock_a_write_is_one_request(
+    level: str | None, holder: Connection, connect: Connect
+) -> None:
+    holder.commit()
+    writer = connect(isolation_level=level, max_redirects=8)
+    writer.execute(ADD)
+    writer.execute(ADD)
+    sent = counting(writer)
+    writer.execute(ADD)
+    assert sent.paths == ["/db/execute"]
+
+
+@pytest.mark.parametrize("process", [-1, 8])
+@pytest.mark.parametrize("kind", ["single", "commit"])
+def test_a_writer_of_the_same_thread_does_not_wait_for_itself(
+    kind: str, process: int, one: Connection, connect: Connect
+) -> None:
+    one.execute("INSERT INTO t(id, a) VALUES (1, 100)")
+    one.commit()
+    one.execute("BEGIN IMMEDIATE")
+    with pytest.raises(OperationalError, match=r"(?s)database is locked.*this thread"):
+        WRITES[kind](connect(autocommit=True, max_redirects=process))
+    assert query(one, "SELECT a FROM t") == [(100,)]
+
+
+def test_a_refused_writer_goes_before_the_next_lock(
+    holder: Connection, connect: Connect, clock: Clock
+) -> None:
+    def lock_again() -> None:
+        holder.commit()
+        holder.execute("PRAGMA busy_timeout = 0")
+        with pytest.raises(OperationalError, match="database is locked"):
+            holder.execute("BEGIN IMMEDIATE")
+
+    writer = connect(autocommit=True, max_redirects=8)
+
+    def once() -> None:
+        clock.each_round = lambda: keep(writer)
+        lock_again()
+
+    clock.each_round = once
+    writer.execute(ADD)
+    assert query(writer, "SELECT a FROM t") == [(140,)]
+
+
+def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Connection) -> None:
+    """Else under load each writer would take a ticket, for good."""
+    other.run(send_repeatable(other.session, [tickets.take(7, tickets.ONE_WRITE)]))
+    holder.commit()
+    assert gate(other) == 0
+
+
+@PROCESSES
+def test_a_failed_write_leaves_no_ticket(
+    process: int, holder: Connection, connect: Connect
+) -> None:
+    holder.execute("INSERT INTO k VALUES ('a', 1)")
+    writer = connect(autocommit=True, max_redirects=process)
+    with pytest.raises(IntegrityError):
+        writer.execute("INSERT INTO k VALUES ('a', 2)")
+    assert query(writer, f"SELECT * FROM {QUEUE}") == []
+
+
+def test_a_node_that_refuses_the_commit_opens_the_gate_too(
+    holder: Connection, other: Connection, server: RunningServer
+) -> None:
+    """Else it would drop all later writes. Nothing but the request of the commit is sent here."""
+    sent = counting(holder)
+
+    def refuse(request: Request) -> None:
+        if request.path == "/db/execute":
+            items = json.loads(request.body or b"")
+            items.insert(-1, "SELECT json('only this node fails')")
+            answer = send_once(server.url, "POST", request.target, json.dumps(items).encode())
+            assert "malformed JSON" in answer.text
+            sent.before = lambda _: None
+            raise KeyboardInterrupt
+
+    sent.before = refuse
+    with pytest.raises(KeyboardInterrupt):
+        holder.commit()
+    assert (query(other, "SELECT a FROM t"), gate(other)) == ([(100,)], 0)
+    # A waiter must not read before the write is applied, so it still sees the ticket.
+    assert query(other, f"SELECT is_leaving FROM {QUEUE}") == [(1,)]
+
+
+def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) -> None:
+    other.run(send_repeatable(other.session, [tickets.take(7, tickets.WHOLE_DATABASE)]))
+    sent = counting(holder)
+
+    def touch_the_row(request: Request) -> None:
+        if request.path == "/db/execute":
+            sent.before = lambda _: None
+            other.execute("UPDATE t SET a = a WHERE id = 1", queue=True, wait=True)
+
+    sent.before = touch_the_row
+    holder.commit()
+    assert sum(b"UPDATE t SET" in (each.body or b"") for each in sent.requests) > 1
+    assert query(other, "SELECT a FROM t") == [(90,)]
+    assert (query(other, f"SELECT ticket, beats FROM {QUEUE}"), gate(other)) == ([(7, 0)], 1)
+
+
+def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(
+    holder: Connection, connect: Connect, clock: Clock
+) -> None:
+    clock.each_round = lambda: None
+    second = connect(max_redirects=8)
+    second.execute("BEGIN IMMEDIATE")
+    [(balance,)] = query(second, "SELECT a FROM t WHERE id = 1")
+    second.execute("UPDATE t SET a = ? WHERE id = 1", [balance + 1])
+    clock.each_round = second.commit
+    with pytest.raises(OperationalError, match="another client has changed"):
+        holder.commit()
+    assert query(second, "SELECT a FROM t") == [(101,)]
+
+
+def test_a_commit_goes_on_if_a_restore_has_taken_the_queue(
+    holder: Connection, other: Connection
+) -> None:
+    other.run(send_repeatable(other.session, [f"DROP TABLE {QUEUE}"]))
+    holder.commit()
+    assert (query(other, "SELECT a FROM t"), gate(other)) == ([(90,)], 0)

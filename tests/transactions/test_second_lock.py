@@ -1,0 +1,83 @@
+"""After any lock, another one is taken, or there is an error."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, OperationalError, SerializationError
+from pyrqlite._database import tickets
+from pyrqlite._database.session import send_repeatable
+from pyrqlite._plan.driver_tables import QUEUE
+from tests.transactions.clients import Connect, counting, query
+from tests.transactions.waiting import PROCESSES, Clock, keep
+from tests.worlds import one_world
+
+world = one_world
+ROW = "SELECT a FROM t WHERE id = {} FOR UPDATE"
+
+
+def lock(connection: Connection, what: str) -> None:
+    if " " in what:
+        connection.execute(what)
+    else:
+        connection.lock(what)
+
+
+@PROCESSES
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("a", "b"), (ROW.format(1), "b"), ("BEGIN IMMEDIATE", "b"), (ROW.format(2), ROW.format(1))],
+)
+def test_it_waits_and_then_has_both(
+    first: str, second: str, process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    two = connect(max_redirects=process, lock_timeout=6)
+    lock(one, second)
+    lock(two, first)
+    clock.each_round = lambda: keep(one) if clock.now < 4 else one.rollback()
+    lock(two, second)
+    assert clock.now == 4
+    clock.each_round = lambda: keep(two)
+    one.execute("PRAGMA busy_timeout = 0")
+    for each in (first, second):
+        with pytest.raises(OperationalError, match="database is locked"):
+            lock(one, each)
+    one.rollback()
+    two.execute("INSERT INTO k VALUES ('a', 1)")
+    two.commit()
+    assert query(one, f"SELECT * FROM {QUEUE}") == []
+
+
+def test_a_lock_that_it_has_costs_nothing(one: Connection) -> None:
+    one.lock("a")
+    sent = counting(one)
+    one.lock("A")
+    assert sent.paths == []
+
+
+def test_after_a_timeout_the_first_lock_stays(
+    one: Connection, connect: Connect, other: Connection, clock: Clock
+) -> None:
+    two = connect(lock_timeout=1)
+    one.lock("b")
+    two.lock("a")
+    with pytest.raises(OperationalError, match="database is locked"):
+        two.lock("b")
+    assert query(other, f"SELECT name FROM {QUEUE} ORDER BY number") == [("lock b",), ("lock a",)]
+
+
+@PROCESSES
+@pytest.mark.parametrize(("has", "wants", "ends"), [("b", "a", True), ("a", "b", False)])
+def test_one_side_of_a_deadlock_ends(
+    has: str, wants: str, ends: bool, process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    two = connect(max_redirects=process, lock_timeout=5)
+    one.lock(wants)
+    two.lock(has)
+    one.run(send_repeatable(one.session, [tickets.take(7, tickets.named_lock(has))]))
+    clock.each_round = lambda: keep(one)
+    with pytest.raises(OperationalError, match="database is locked") as caught:
+        two.lock(wants)
+    assert (isinstance(caught.value, SerializationError), clock.now) == (ends, 2 if ends else 5)
+    assert two.session.transaction is not None
+    assert two.session.transaction.lock.is_taken is not ends

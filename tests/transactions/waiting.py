@@ -1,0 +1,49 @@
+"""Waits for locks that take no time.
+
+Connections with different `max_redirects` share nothing, like those of two processes. The tests run the beats of
+the keeper themselves, and the clock of the waiters moves only when they sleep.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future
+
+import pytest
+
+from pyrqlite import Connection, _lock_keeper
+from pyrqlite._database import lock_queue, locks
+from pyrqlite._runner import Sender, run
+from pyrqlite._transport.io import SendAll, SendResult, Sleep
+
+PROCESSES = pytest.mark.parametrize("process", [-1, 8], ids=["same process", "other process"])
+
+
+class Clock:
+    """The time of waiters. `each_round` is called twice in each of its seconds."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Install it. Each connection then counts as one of another thread."""
+        self.now = 0.0
+        self.each_round: Callable[[], object] = lambda: None
+        monkeypatch.setattr(locks, "monotonic", lambda: self.now)
+        monkeypatch.setattr(locks, "Sleep", self.sleep)
+        monkeypatch.setattr(locks, "of_this_process", lambda _: None)
+        monkeypatch.setattr(lock_queue.Ticket, "is_of_caller", False)
+
+    def sleep(self, seconds: float, wakeup: Future[None] | None = None) -> Sleep:
+        before, self.now = self.now, self.now + max(seconds, 0.25)
+        if int(before * 2) != int(self.now * 2):
+            self.each_round()
+        return Sleep(0)
+
+
+def keep(connection: Connection) -> None:
+    """Run one round of the keeper of this connection's process."""
+    session = connection.session
+    flow = _lock_keeper.beat(session, {*session.database.locks.tickets()})
+    run(flow, session.cluster.transport.send, send_all=_one_by_one)
+
+
+def _one_by_one(step: SendAll, send: Sender) -> list[SendResult]:
+    return [SendResult(each.node, send(each.node, each.request), 0.0) for each in step.sends]
