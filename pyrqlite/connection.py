@@ -211,7 +211,7 @@ class Connection(BaseConnection[R]):
         If this process dies or freezes, others go on after about two seconds. The commit still detects conflicts.
 
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
-        wait takes more than `lock_timeout` seconds.
+        wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
         """
         self.run(lock_name(self.session, name))
 

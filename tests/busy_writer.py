@@ -63,7 +63,7 @@ def busy_writer(
             if not traffic.is_locked:
                 pool.submit(write).result()
             if _TAKE in texts and '["*"]' in items[texts.index(_TAKE)]:
-                traffic.locks, traffic.is_locked = traffic.locks + 1, True
+                traffic.locks, traffic.is_locked = traffic.locks + (not traffic.is_locked), True
             traffic.is_locked |= _COME_BACK in texts
             traffic.is_locked &= _COME_BACK in texts or _TAKE in texts or _ENDS.isdisjoint(texts)
         return send_request(cluster, request)

@@ -101,7 +101,9 @@ def test_nobody_waits_for_questions_and_rebuilds(
         with pytest.raises(CommandError, match="New upgrade operations"):
             command.check(config)
         connection.commit()
-    assert (traffic.locks, traffic.count("INSERT INTO _alembic_tmp_")) == (0, 1)
+    # With the interface of `sqlite3`, each transaction that writes has the lock.
+    locks = connection.engine.url.drivername == "sqlite+rqlite"
+    assert (traffic.locks, traffic.count("INSERT INTO _alembic_tmp_")) == (locks, 1)
 
 
 def test_after_a_failed_revision_the_connection_is_an_ordinary_one(

@@ -19,7 +19,7 @@ from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, Response, SendAll, SendResult
-from pyrqlite.node import Node
+from pyrqlite.node import Node, node_from_url
 from tests.rqlited import wait_until
 from tests.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
@@ -283,7 +283,7 @@ def test_the_keeper_asks_the_other_nodes_if_the_leader_is_silent(
     one: Connection, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one.lock("report")
-    session, others = one.session, [Node.parse(f"http://other:{port}") for port in (1, 2)]
+    session, others = one.session, [node_from_url(f"http://other:{port}") for port in (1, 2)]
     [leader] = session.cluster.nodes.known
     nodes = SimpleNamespace(proxy=None, known=[leader, *others], choose=lambda _: leader)
     asked: list[tuple[list[Node], float]] = []

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
-from itertools import chain, repeat
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from pyrqlite._database.versions import END_HOLD, TAKE_LOCK
+from pyrqlite._database.versions import TAKE_LOCK
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
-from pyrqlite._transport.io import AnswerLost
+from pyrqlite._transport.io import AnswerLost, Request
 from pyrqlite.errors import (
     DatabaseError,
     Error,
@@ -25,8 +24,18 @@ from pyrqlite.errors import (
     OutcomeUnknownError,
     SerializationError,
 )
+from pyrqlite.node import Node
 from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Answering, Nodes, applied, failed_request, options_of, results, session
+from tests.unit.nodes import (
+    Answering,
+    Nodes,
+    Reply,
+    applied,
+    failed_request,
+    options_of,
+    results,
+    session,
+)
 
 pytestmark = pytest.mark.usefixtures("fake_clock")  # an old transaction would read again
 
@@ -41,14 +50,26 @@ SECOND = "UPDATE t SET a = a * 2 WHERE id = 2"
 TRIED = applied(WROTE, ABORT)
 # The version table has a later time for something that the transaction has read.
 NEWER = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:t!'"})
-HELD = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:='"})
+LOCKED = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:='"})
 ROW = results(
     {"columns": ["n", "v"], "types": ["", ""], "values": [[7, SCHEMA.version]]},
     {"columns": ["name", "n"], "types": ["text", "integer"], "values": [["t!", 9]]},
 )
 
 WAITING, NOBODY_WAITS = {"rows_affected": 1}, {"rows_affected": 0}
-NOBODY_FIRST = results(WROTE, {"columns": ["ticket"], "types": [""], "values": [[None]]})
+
+
+def nobody_first(node: Node, request: Request) -> Reply:
+    """The answer to a request that takes a ticket."""
+    *changes, query = json.loads(request.body or b"")
+    own = {"columns": ["ticket", "beats"], "types": ["", ""], "values": [[query[1], 0]]}
+    return results(*[WROTE] * len(changes), own)
+
+
+def newer_in_turn(node: Node, request: Request) -> Reply:
+    """NEWER for a commit that has a ticket for the database."""
+    earlier = [WROTE] * (len(json.loads(request.body or b"")) - 1)
+    return results(*earlier, {"error": "bad JSON path: 'pyrqlite:t!'"})
 
 
 @pytest.fixture
@@ -168,37 +189,27 @@ class TestCommit:
 
     def test_names_that_are_newer_each_time(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
-        while_others_wait: list[Answering] = [applied(), ROW, TRIED, NEWER]
-        error = commit_failure(made, *(freely * 10)[:-2], *while_others_wait * 20, applied())
+        while_others_wait: list[Answering] = [ROW, TRIED, newer_in_turn, applied()]
+        replies = [*(freely * 10)[:-2], nobody_first, *while_others_wait * 20, applied()]
+        error = commit_failure(made, *replies)
         assert isinstance(error, SerializationError)
         assert "faster than" in str(error)
 
     def test_others_wait_if_they_write_too_often(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
-        nodes = Nodes(*(freely * 10)[:-2], applied(), ROW, TRIED, applied(WROTE), applied())
+        nodes = Nodes(*(freely * 10)[:-2], nobody_first, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
-        held, *_, last, ended = nodes.sent[28:]
-        assert "'='" in held.statements[0][0]
+        locked, *_, last = nodes.sent[28:]
+        assert '["*"]' in locked.statements[0]
         assert last.own_statements == [UPDATE]
         assert '"=":' not in str(last.statements)
-        assert ended.statements == [END_HOLD]
+        assert not made.database.locks.tickets()
 
     def test_waits_for_others(self, made: EngineSession) -> None:
-        nodes = Nodes(HELD, HELD, applied(WROTE))
+        nodes = Nodes(LOCKED, nobody_first, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
-        assert [sent.own_statements for sent in nodes.sent] == [[UPDATE]] * 3
-        assert len(nodes.slept) == 2
-
-    @pytest.mark.parametrize("waited", [1, 11])
-    def test_ends_the_hold_of_a_migration_only_when_it_is_old(
-        self, made: EngineSession, monkeypatch: pytest.MonkeyPatch, waited: int
-    ) -> None:
-        clock = SimpleNamespace(monotonic=chain([0], repeat(waited)).__next__)
-        monkeypatch.setattr("pyrqlite._database.send_write.time", clock)
-        nodes = Nodes(HELD, results({}, {}), applied(WROTE))
-        nodes.play(commit_open(made))
-        [sent, _] = nodes.sent[1].statements
-        assert sent[0] == f"{END_HOLD} AND (n <= ? OR n > ?)"
+        assert '["+"]' in nodes.sent[1].statements[0]
+        assert nodes.sent[-1].own_statements == [UPDATE]
 
     @pytest.mark.parametrize("text", ["UNIQUE constraint failed: t.a", "no such table: t"])
     def test_write_that_fails_now_is_a_conflict(self, text: str, made: EngineSession) -> None:
@@ -256,8 +267,8 @@ class TestOthersWhoWait:
     def test_in_another_process(self, made: EngineSession) -> None:
         Nodes(results(KEY, WROTE, WAITING, WROTE)).play(commit_open(made))
         made.begin()
-        nodes = do(made, UPDATE, NOBODY_FIRST, TRIED)
-        assert "INSERT INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
+        nodes = do(made, UPDATE, nobody_first, TRIED)
+        assert "IGNORE INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: EngineSession) -> None:
         made._transaction, made.contended_names = None, frozenset({"t:1"})
@@ -267,17 +278,17 @@ class TestOthersWhoWait:
         cache = made.database.schema_cache
         assert cache.schema is not None
         cache.put(replace(cache.schema, version=rows.schema().version))
-        nodes = do(made, select, NOBODY_FIRST, rows)
-        assert "t:2" in nodes.sent[0].statements[0]
+        nodes = do(made, select, nobody_first, rows)
+        assert '"t:2"' in nodes.sent[0].statements[0][2]
         assert not made.contended_names
 
     def test_in_this_process(self, made: EngineSession) -> None:
-        made.database.locks.join(frozenset({"t:1"}), "another")
+        made.database.locks.join(frozenset({"t:1"}))
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert "t:1" in made.contended_names
 
     def test_nobody(self, made: EngineSession) -> None:
-        made.database.locks.join(frozenset({"t:2"}), "another")
+        made.database.locks.join(frozenset({"t:2"}))
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert not made.contended_names
 
