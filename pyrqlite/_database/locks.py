@@ -28,6 +28,8 @@ from pyrqlite.errors import Error, OperationalError, ProgrammingError, Serializa
 
 T = TypeVar("T")
 
+# Each ticket costs an entry of the Raft log, which a loop must not pay for each row.
+MOST_TICKETS = 10
 BEAT_SECONDS = 0.5
 # A waiter evicts a ticket whose counter has stood still during so many beats of its own. Seconds would count
 # against a living process while the cluster has no leader.
@@ -95,6 +97,16 @@ class Lock:
         names = names.difference(*(each.names for each in self.tickets))
         if names:
             yield from self._wait(self._queue.join(names, self._session.is_alive))
+
+    def acquire_rows(self, regions: frozenset[str]) -> Flow[None]:
+        """Like `acquire`, for FOR UPDATE. A transaction that locks row after row gets the whole database."""
+        # That includes its rows. Their lock may belong to a writer that waits for this transaction.
+        if not self.has_database:
+            own = self.tickets
+            is_new = regions.difference(*(each.names for each in own))
+            yield from self.acquire(
+                WHOLE_DATABASE if is_new and len(own) >= MOST_TICKETS else regions
+            )
 
     def acquire_optional(self, names: frozenset[str]) -> Flow[None]:
         """Wait a little for a lock that the program has not asked for, unless it has another one."""

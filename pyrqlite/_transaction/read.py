@@ -99,11 +99,10 @@ class _Read:
     def run(self, options: CallOptions) -> Flow[Outcome]:
         """Return its rows, and add them or its error to the log."""
         transaction, prepared = self._transaction, self._prepared
-        # The database includes its rows. Their lock may belong to a writer that waits for this transaction.
-        if prepared.original.locks and not transaction.lock.has_database:
+        if prepared.original.locks:
             # All readers of a table share these regions. Those of other rows need not wait.
             shared = {each for each in self._access.read_set if each.is_unspecified_rows}
-            yield from transaction.lock.acquire(self._access.read_set - shared)
+            yield from transaction.lock.acquire_rows(self._access.read_set - shared)
         if not self._log.has_changed(self._access.read_set):
             outcome = yield from self._ask_server(options)
             if outcome is not None:

@@ -14,6 +14,7 @@ from django.core.management import call_command
 from django.db import IntegrityError, transaction
 from django.db.models import F
 
+from pyrqlite._database.locks import MOST_TICKETS
 from tests.counts import catalog
 from tests.counts.meter import assert_linear
 
@@ -87,7 +88,8 @@ def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int,
 
     with catalog.django_at(url):
         inserts = step not in (save, increment, delete)
-        entries = 2 if step is update_or_create else 1  # it takes a lock
+        # It locks its first rows, and then the database.
+        entries = MOST_TICKETS + 2 if step is update_or_create else 1
         assert_linear(
             loop, size, reserves_keys=inserts and model is catalog.Article, entries=entries
         )

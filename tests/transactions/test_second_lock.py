@@ -55,6 +55,14 @@ def test_a_lock_that_it_has_costs_nothing(one: Connection) -> None:
     assert sent.paths == []
 
 
+def test_a_loop_of_row_locks_ends_in_the_lock_of_the_database(
+    one: Connection, other: Connection
+) -> None:
+    for key in range(30):
+        one.execute(ROW.format(key))
+    assert query(other, f"SELECT count(DISTINCT ticket), max(name = '*') FROM {QUEUE}") == [(11, 1)]
+
+
 def test_after_a_timeout_the_first_lock_stays(
     one: Connection, connect: Connect, other: Connection, clock: Clock
 ) -> None:
