@@ -65,7 +65,9 @@ def busy_writer(
             if _TAKE in texts and '["*"]' in items[texts.index(_TAKE)]:
                 traffic.locks, traffic.is_locked = traffic.locks + (not traffic.is_locked), True
             traffic.is_locked |= _COME_BACK in texts
-            traffic.is_locked &= _COME_BACK in texts or _TAKE in texts or _ENDS.isdisjoint(texts)
+            # With foreign keys off, a statement is a part of a longer text.
+            ends = any(end in text for end in _ENDS for text in texts)
+            traffic.is_locked &= _COME_BACK in texts or _TAKE in texts or not ends
         return send_request(cluster, request)
 
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:

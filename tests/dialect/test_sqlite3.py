@@ -138,7 +138,7 @@ def fail_a_commit(connection: Connection, url: str) -> None:
     connection.execute(text("INSERT INTO counter VALUES (2, 0)"))
     connection.execute(select(Counter).where(Counter.id == 1))
     with closing(pyrqlite.connect(url, autocommit=True)) as other:
-        other.execute("UPDATE counter SET value = 7")
+        other.execute("UPDATE counter SET value = 7", queue=True, wait=True)  # it ignores the lock
     with pytest.raises(OperationalError):
         connection.commit()
 

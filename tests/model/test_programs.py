@@ -204,11 +204,11 @@ def test_another_client_may_get_the_key_of_an_undone_row(checker: Checker, verb:
     steps = (
         *(Step(0, "begin"), Step(0, "execute", "SAVEPOINT s"), insert(0, 1)),
         *(Step(0, "execute", "ROLLBACK TO s"), Step(0, "execute", "INSERT INTO u VALUES (1)")),
-        *(insert(1, 3), Step(1, "commit"), Step(0, "commit")),
+        *(insert(1, 3)._replace(call="queue"), Step(0, "commit")),  # no lock stops it
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)", "CREATE TABLE u (n)")
     counts: Counter[str] = Counter()
-    assert checker.difference(Program(setup, steps, ("sqlite3", "serializable")), counts) is None
+    assert checker.difference(Program(setup, steps, ("sqlite3", "autocommit")), counts) is None
     assert counts["reused keys"] == 1, counts
 
 
@@ -232,7 +232,7 @@ def test_the_next_key_of_an_earlier_state_must_not_be_committed(checker: Checker
     steps = (
         Step(0, "execute", "UPDATE t SET tag = 0 WHERE id = 7"),
         Step(0, "execute", "SELECT * FROM t ORDER BY tag LIMIT 1"),
-        Step(1, "execute", "INSERT INTO t VALUES (900, 900)"),
+        Step(1, "queue", "INSERT INTO t VALUES (900, 900)"),
         *(_insert(0, 2, "INSERT OR IGNORE"), Step(0, "commit")),
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, tag)", "INSERT INTO t VALUES (1, 1)")

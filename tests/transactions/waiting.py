@@ -42,7 +42,7 @@ def keep(connection: Connection) -> None:
     """Run one round of the keeper of this connection's process."""
     session = connection.session
     flow = _lock_keeper.beat(session, {*session.database.locks.tickets()})
-    run(flow, session.cluster.transport.send, send_all=_one_by_one)
+    run(flow, session.cluster.open_transport().send, send_all=_one_by_one)
 
 
 def _one_by_one(step: SendAll, send: Sender) -> list[SendResult]:
