@@ -274,6 +274,8 @@ class Workspace:
         binding = step.binding
         if binding is not None and step.is_local and step.told is not None:
             attempt = self._attempt(sandbox, binding, binding.rows)
+            if attempt.error is not None and isinstance(step, Write):
+                raise step.failure(str(attempt.error))
             if not step.seal().matches(attempt.told):
                 raise step.conflict()
             self._dependencies.note_result(step, attempt)

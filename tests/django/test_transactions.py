@@ -201,6 +201,12 @@ class TestConflicts:
             in_a_thread(lambda: Customer.objects.create(name="bob"))
         assert isinstance(raised.value, IntegrityError)
 
+    def test_duplicate_that_a_later_statement_finds_is_an_integrity_error(self) -> None:
+        with pytest.raises(UniqueConflictError), transaction.atomic():
+            Customer.objects.create(name="bob")
+            in_a_thread(lambda: Customer.objects.create(name="bob"))
+            Customer.objects.create(name="cy")
+
     def test_get_or_create_finds_what_another_created(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
