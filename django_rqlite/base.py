@@ -30,6 +30,7 @@ from django_rqlite.features import DatabaseFeatures
 from django_rqlite.functions import NEEDED
 from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.operations import DatabaseOperations
+from django_rqlite.own_blocks import OwnBlock, own_block
 from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
 from django_rqlite.validation import DatabaseValidation
@@ -51,10 +52,14 @@ _CONVERTERS: dict[str, Callable[[str], Any]] = {
 class Cursor(pyrqlite.Cursor):
     """The driver's cursor, with Django's placeholders `%s` and `%(name)s`; `%%` is then a percent sign."""
 
+    # It gets the text of each statement before that runs.
+    before_statement: Callable[[str], None]
+
     def execute(  # type: ignore[override]  # the options of a call are the driver's, not Django's
         self, query: str, params: Parameters | None = None
     ) -> Cursor:
         """Run one statement, and return this cursor."""
+        self.before_statement(query)
         if params is None:
             super().execute(query)
         else:
@@ -70,6 +75,7 @@ class Cursor(pyrqlite.Cursor):
         first = next(rows, None)
         if first is None:
             return self
+        self.before_statement(query)
         return super().executemany(_with_question_marks(query, first), chain([first], rows))
 
     def fetchone(self) -> Any:
@@ -165,6 +171,9 @@ class DatabaseWrapper(SQLiteWrapper):
     ops_class = DatabaseOperations
     validation_class = DatabaseValidation
 
+    # The outermost block, if Django has opened it by itself.
+    own_block: OwnBlock | None = None
+
     def get_connection_params(self) -> dict[str, Any]:
         """Return the keyword arguments of the driver's `connect`."""
         self.transaction_mode = transaction_mode(self.settings_dict)
@@ -211,6 +220,7 @@ class DatabaseWrapper(SQLiteWrapper):
     def create_cursor(self, name: str | None = None) -> Cursor:
         """Return a new cursor. If it has a name, its result is a stream, as with PostgreSQL."""
         cursor = Cursor(self.connection)
+        cursor.before_statement = self._begin_own_block
         return cursor.with_streams() if name else cursor
 
     @async_unsafe
@@ -259,6 +269,7 @@ class DatabaseWrapper(SQLiteWrapper):
         return BaseDatabaseWrapper._savepoint_allowed(self)
 
     def _set_autocommit(self, autocommit: bool) -> None:
+        self.own_block = None
         with self.wrap_database_errors:
             self.connection.autocommit = autocommit
 
@@ -267,10 +278,22 @@ class DatabaseWrapper(SQLiteWrapper):
             # The application has sent a BEGIN. Turning autocommit off would commit that transaction.
             if self.connection.in_transaction:
                 raise OperationalError("cannot start a transaction within a transaction")
-            # Only an explicit transaction validates each result before it shows it.
-            with self.wrap_database_errors:
-                self.connection.execute(f"BEGIN {self.transaction_mode or 'DEFERRED'}")
-            self._set_autocommit(False)
+            mode = self.transaction_mode or "DEFERRED"
+            block = own_block() if mode == "DEFERRED" else None
+            if block is None:
+                # Only an explicit transaction validates each result before it shows it.
+                with self.wrap_database_errors:
+                    self.connection.execute(f"BEGIN {mode}")
+            self._set_autocommit(block is OwnBlock.SHOWS)
+            self.own_block = block
+
+    def _begin_own_block(self, sql: str) -> None:
+        """Begin the transaction of a block that Django has opened, if this statement is the first to need it."""
+        if self.own_block is None or self.connection.in_transaction:
+            return
+        if begin := self.own_block.begin_before(sql):
+            self.connection.execute(begin)
+            self.connection.autocommit = False
 
     # Foreign keys. Django declares them as deferred, so the server checks them at the commit.
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from types import TracebackType
 
-from django.db.utils import DatabaseErrorWrapper, IntegrityError, OperationalError
+from django.db.utils import DatabaseError, DatabaseErrorWrapper, IntegrityError, OperationalError
 
 import pyrqlite
+from django_rqlite.own_blocks import OwnBlock
 
 
 class SerializationError(OperationalError):
@@ -35,7 +36,9 @@ class ErrorWrapper(DatabaseErrorWrapper):
     ) -> None:
         if exc_value is None:
             return
-        known = _class_of(exc_value)
+        known: type[DatabaseError] | None = _class_of(exc_value)
+        if known is UniqueConflictError and self.wrapper.own_block is OwnBlock.MAY_ONLY_INSERT:
+            known = IntegrityError  # the program has seen nothing of the block, which is as if it began now
         if known is None:
             super().__exit__(exc_type, exc_value, traceback)
             return
