@@ -226,6 +226,6 @@ def enforcing(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.fixture
-def without_workspace(monkeypatch: pytest.MonkeyPatch) -> None:
+def without_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests of dry runs: the server has to run every statement, however simple it is."""
-    monkeypatch.setattr("pyrqlite._plan.plan.Plan.workspace", property(lambda _: "a test says so"))
+    monkeypatch.setattr("pyrqlite._plan.plan.Plan.sandbox", property(lambda _: "a test says so"))

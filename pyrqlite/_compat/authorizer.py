@@ -9,7 +9,7 @@ import sqlite3
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._compat.functions import Functions
-from pyrqlite._compat.workspace import Copies, schema_of
+from pyrqlite._compat.sandbox_run import Sandboxes, schema_of
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
@@ -19,7 +19,7 @@ from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError
 
 if TYPE_CHECKING:
-    from pyrqlite._compat.local_copy import Authorizer
+    from pyrqlite._compat.function_sandbox import Authorizer
 
 _ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 
@@ -32,7 +32,7 @@ class Checks:
         self.authorizer: Authorizer | None = None
         # Whether "x" is a text if there is no such column: in definitions, and in other statements.
         self.has_quoted_texts = {True: True, False: True}
-        self._copies = Copies()
+        self._sandboxes = Sandboxes()
 
     @property
     def has_any(self) -> bool:
@@ -57,7 +57,7 @@ class Checks:
         """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
         if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
             with fork_barrier():
-                from pyrqlite._compat.local_copy import not_authorized
+                from pyrqlite._compat.function_sandbox import not_authorized
 
             raise not_authorized()
 
@@ -93,9 +93,11 @@ class Checks:
             return answer
 
         schema = yield from schema_of(session, is_confirmed=True)
-        with self._copies.take(session, schema, functions) as copy:
+        with self._sandboxes.take(session, schema, functions) as sandbox:
             unread = [
-                each for each in copy.copy.missing if _may_matter(each.name, each.table, statement)
+                each
+                for each in sandbox.copy.missing
+                if _may_matter(each.name, each.table, statement)
             ]
             if unread:
                 raise NotSupportedError(
@@ -103,8 +105,8 @@ class Checks:
                     "remove that with set_authorizer(None), and limit the permissions of the user"
                 )
             if statement.kind in (StatementKind.READ, StatementKind.WRITE):
-                copy.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server
-            copy.compile(statement, record)
+                sandbox.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server
+            sandbox.compile(statement, record)
         # SQLite asks for these only when they run.
         for name in sorted(pragmas - schema.tables.keys()):
             self.allow(sqlite3.SQLITE_PRAGMA, name.removeprefix("pragma_"))
@@ -129,17 +131,17 @@ class Checks:
         options = (apsw.SQLITE_DBCONFIG_DQS_DDL, apsw.SQLITE_DBCONFIG_DQS_DML)
         for is_confirmed in (False, True):  # another client may have added the column
             schema = yield from schema_of(session, is_confirmed=is_confirmed)
-            with self._copies.take(session, schema, functions) as copy:
+            with self._sandboxes.take(session, schema, functions) as sandbox:
                 for option, is_on in zip(options, self.has_quoted_texts.values(), strict=True):
-                    copy.sqlite.config(option, int(is_on))
+                    sandbox.sqlite.config(option, int(is_on))
                 try:
-                    copy.compile(statement)
+                    sandbox.compile(statement)
                     return
                 except DatabaseError as error:
                     message = str(error)
                 finally:
                     for option in options:
-                        copy.sqlite.config(option, 1)
+                        sandbox.sqlite.config(option, 1)
         if message.startswith("no such column"):  # the server words all other errors
             raise statement_error(message)
 

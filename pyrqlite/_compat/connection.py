@@ -18,9 +18,9 @@ from pyrqlite._compat.cursor import Cursor
 from pyrqlite._compat.functions import Function, Functions
 from pyrqlite._compat.interrupts import Interrupts
 from pyrqlite._compat.paths import DatabaseName, open_target
+from pyrqlite._compat.sandbox_run import Sandboxes
 from pyrqlite._compat.standard import StandardConnection, init_connection
 from pyrqlite._compat.total_changes import TotalChanges
-from pyrqlite._compat.workspace import Copies
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.settings import configure_foreign_keys
 from pyrqlite._forks import fork_barrier
@@ -33,7 +33,7 @@ from pyrqlite.errors import hides_locals
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
 
 if TYPE_CHECKING:
-    from pyrqlite._compat.local_copy import Authorizer
+    from pyrqlite._compat.function_sandbox import Authorizer
 
 # The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
 _LIMITS = {
@@ -106,7 +106,7 @@ class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]
         self.text_factory = str
         self._path = target.path
         self._trace: Callable[[str], object] | None = None
-        self._functions, self._copies = Functions(), Copies()
+        self._functions, self._sandboxes = Functions(), Sandboxes()
         self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
         self._total_changes = TotalChanges()
         self._config = {**_HARMLESS}

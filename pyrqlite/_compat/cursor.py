@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Self
 import pyrqlite
 from pyrqlite._compat.catalog import as_in_file
 from pyrqlite._compat.interrupts import Progress
+from pyrqlite._compat.sandbox_run import SandboxRun, used_function
 from pyrqlite._compat.standard import StandardCursor, describe, init_cursor
 from pyrqlite._compat.values import adapted, converted, converters_of
-from pyrqlite._compat.workspace import LocalRun, used_function
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.prepare import adapt_row, adapt_rows
 from pyrqlite._database.session import CallOptions, Outcome
@@ -134,10 +134,10 @@ class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all meth
             checks.allow(sqlite3.SQLITE_TRANSACTION, "BEGIN")
         return is_hidden
 
-    def _locally(self, options: CallOptions, progress: Progress) -> LocalRun:
+    def _locally(self, options: CallOptions, progress: Progress) -> SandboxRun:
         connection = self._connection
-        return LocalRun(
-            connection.session, connection._functions, connection._copies, options, progress
+        return SandboxRun(
+            connection.session, connection._functions, connection._sandboxes, options, progress
         )
 
     # Scripts

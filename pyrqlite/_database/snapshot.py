@@ -25,7 +25,7 @@ class Snapshot:
 
     items: Sequence[Item] = ()
     access: Access | None = None
-    fetches: Sequence[Item] = ()  # those of `items` that bring a whole row for the workspace
+    fetches: Sequence[Item] = ()  # those of `items` that bring a whole row for the sandbox
     results: Sequence[Result] = ()
     times: Mapping[str, int] | None = None
     answered: Sequence[tuple[Item, Result]] = ()

@@ -1,4 +1,4 @@
-"""What the client's SQLite and the server's do alike. Nothing else runs in the workspace."""
+"""What the client's SQLite and the server's do alike. Nothing else runs in the sandbox."""
 
 from __future__ import annotations
 

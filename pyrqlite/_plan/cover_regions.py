@@ -1,7 +1,7 @@
 """The regions that change if the rows of a cover do.
 
 A row that enters a cover changes the region of one of its values. A row that changes or leaves changes only the
-region of its key. So the read set needs the keys of the rows. The workspace has fetched them. If the server runs a
+region of its key. So the read set needs the keys of the rows. The sandbox has fetched them. If the server runs a
 query, the key query finds them.
 """
 

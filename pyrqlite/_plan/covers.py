@@ -19,7 +19,7 @@ Row = Sequence[Value]
 
 
 class NeedsServer(Exception):
-    """The workspace might not give the server's result. The text says why, for a warning."""
+    """The sandbox might not give the server's result. The text says why, for a warning."""
 
 
 class SandboxLost(NeedsServer):

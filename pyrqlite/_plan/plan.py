@@ -40,11 +40,11 @@ from pyrqlite._plan.packing.returning import PackedReturning, makes_rowid, pack_
 from pyrqlite._plan.regions import Partition
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.sandbox_plan import (
+    SandboxPlan,
     Seed,
-    WorkspacePlan,
     changed_columns,
+    plan_sandbox,
     plan_seed,
-    plan_workspace,
 )
 from pyrqlite._plan.syntax import resolution
 from pyrqlite._sql import tree
@@ -151,12 +151,12 @@ class Plan:
         }
 
     @cached_property
-    def workspace(self) -> WorkspacePlan | str:
-        """How it runs in the workspace of a transaction; or why it cannot."""
+    def sandbox(self) -> SandboxPlan | str:
+        """How it runs in the sandbox of a transaction; or why it cannot."""
         if self.schema is None or not self.access.wide.has_known_tables:
             return "the driver cannot tell its tables"
         try:
-            return plan_workspace(self.statement, self.schema, self.access.wide.written)
+            return plan_sandbox(self.statement, self.schema, self.access.wide.written)
         except NeedsServer as reason:
             return str(reason)
 
@@ -193,10 +193,8 @@ class ReadPlan(Plan):
 
     @cached_property
     def seed(self) -> Seed | None:
-        """What its rows can give to the workspace."""
-        return (
-            None if isinstance(self.workspace, str) else plan_seed(self.statement, self.workspace)
-        )
+        """What its rows can give to the sandbox."""
+        return None if isinstance(self.sandbox, str) else plan_seed(self.statement, self.sandbox)
 
     @cached_property
     def counts_objects(self) -> bool:

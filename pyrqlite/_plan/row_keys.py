@@ -202,7 +202,7 @@ def _slots_in(cells: Sequence[tree.Expression], given: int) -> list[_Slot]:
 def _unless_taken(table: str, column: str, key: str) -> str:
     """Return SQL for a key, which fails with KEY_TAKEN if a row has this key."""
     taken = f"EXISTS (SELECT 1 FROM {quote_name(table)} WHERE {quote_name(column)} = pyrqlite_key)"
-    # The CAST shows the workspace that no REAL becomes a text, which old servers do in another way.
+    # The CAST shows the sandbox that no REAL becomes a text, which old servers do in another way.
     failure = f"json_extract('{{}}', '{KEY_TAKEN} ' || CAST(pyrqlite_key AS INTEGER))"
     return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
 

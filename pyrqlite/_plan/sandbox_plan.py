@@ -1,4 +1,4 @@
-"""How a statement runs in the workspace, and what its result tells the program about the rows there."""
+"""How a statement runs in the sandbox, and what its result tells the program about the rows there."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ class Shows(enum.Enum):
 
 
 @dataclass(frozen=True)
-class WorkspacePlan:
-    """A statement that can run in the workspace."""
+class SandboxPlan:
+    """A statement that can run in the sandbox."""
 
     text: str
     schema: Schema
@@ -76,7 +76,7 @@ class WorkspacePlan:
         return all(each and None not in map(each.value, rows) for each in operands)
 
 
-def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]) -> WorkspacePlan:
+def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) -> SandboxPlan:
     """Return the plan of a query, or of a write to these tables. Raises NeedsServer if there is none."""
     node, layouts = statement.tree, layouts_of(schema)
     try:
@@ -84,7 +84,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     except RecursionError:
         raise NeedsServer("its queries are nested too deeply") from None
     if isinstance(node, tree.Query):
-        return WorkspacePlan(statement.text, schema, scans.all)
+        return SandboxPlan(statement.text, schema, scans.all)
     if not isinstance(node, tree.Write):
         raise NeedsServer("it is neither a query nor a write of rows")
     target = layouts[node.target.name.folded]
@@ -107,7 +107,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     ):
         shows = Shows.ROWS
     has_side_effects = bool(triggers) or len(written) > 1
-    return WorkspacePlan(
+    return SandboxPlan(
         statement.text,
         schema,
         scans.all,
@@ -123,7 +123,7 @@ def plan_workspace(statement: Statement, schema: Schema, written: frozenset[str]
     )
 
 
-def plan_on_new_tables(statement: Statement, schema: Schema) -> WorkspacePlan:
+def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
     """Return the plan of a statement all of whose tables the transaction has made. Raises NeedsServer.
 
     Both SQLites have all their rows, the same rowids and no statistics. So it may depend on the order of rows.
@@ -137,14 +137,14 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> WorkspacePlan:
     names = {each.name.folded for each in node.walk(tree.Table)} | found.read | found.written
     scans = [Scan(layouts[name]) for name in sorted(names)]
     if not isinstance(node, tree.Write):
-        return WorkspacePlan(statement.text, schema, scans)
+        return SandboxPlan(statement.text, schema, scans)
     if isinstance(node, tree.Update | tree.Delete) and node.limit:
         raise NeedsServer("not every SQLite allows its LIMIT")
     target = layouts[node.target.name.folded]
     check_resolutions(node, target.table)
     for upsert in node.walk(tree.Upsert):
         check_upsert(upsert, target.table)
-    return WorkspacePlan(
+    return SandboxPlan(
         statement.text,
         schema,
         scans,
@@ -246,7 +246,7 @@ def changed_columns(
 
 
 class Seed(NamedTuple):
-    """What the rows of a plain query of one table can give to the workspace."""
+    """What the rows of a plain query of one table can give to the sandbox."""
 
     scan: Scan
     # Where its result has the columns of the layout; None if it lacks one.
@@ -257,8 +257,8 @@ class Seed(NamedTuple):
     shown: Sequence[int] | None = None
 
 
-def plan_seed(statement: Statement, plan: WorkspacePlan) -> Seed | None:
-    """Return how a query seeds the workspace; None if its rows are not simply rows of a table."""
+def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
+    """Return how a query seeds the sandbox; None if its rows are not simply rows of a table."""
     query = statement.tree
     match query, plan.scans:
         case tree.Query(

@@ -25,7 +25,7 @@ def is_search_index(table: Table | None) -> bool:
 
 
 def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
-    """Raise NeedsServer if a write cannot run in the workspace."""
+    """Raise NeedsServer if a write cannot run in the sandbox."""
     table = layout.table
     check_resolutions(write, table)
     assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}

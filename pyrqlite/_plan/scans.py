@@ -1,6 +1,6 @@
 """Find the rows that a statement can touch: one scan for each use of a table.
 
-A scan may have too many rows, never too few. The workspace holds only true rows, and SQLite applies the
+A scan may have too many rows, never too few. The sandbox holds only true rows, and SQLite applies the
 statement's own conditions to them. So a condition that is not understood is simply left out.
 """
 

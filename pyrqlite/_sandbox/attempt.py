@@ -9,7 +9,7 @@ from typing import Any
 import apsw
 
 from pyrqlite._plan.covers import Cover
-from pyrqlite._plan.sandbox_plan import WorkspacePlan
+from pyrqlite._plan.sandbox_plan import SandboxPlan
 from pyrqlite.types import Value
 
 # The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
@@ -20,7 +20,7 @@ ClockReadings = dict[tuple[Value, ...], Value]
 class Attempt:
     """One run of a statement. If covers are `missing`, it was undone, and the other fields mean nothing."""
 
-    plan: WorkspacePlan
+    plan: SandboxPlan
     reserved: range  # keys of its target that no row has
     readings: ClockReadings
     missing: dict[Cover, None] = field(default_factory=dict)  # an ordered set

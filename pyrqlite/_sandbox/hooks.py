@@ -1,4 +1,4 @@
-"""Triggers that tell the workspace, while a write runs, which rows its constraints and triggers look at.
+"""Triggers that tell the sandbox, while a write runs, which rows its constraints and triggers look at.
 
 SQLite has computed the new row by then, with defaults and conversions. For a unique column:
 
@@ -23,7 +23,7 @@ from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ForeignKey, Index, Schema, Table, Trigger
 from pyrqlite._sql.splice import Edit, splice
 
-# The functions that the workspace defines.
+# The functions that the sandbox defines.
 NEED = f"{INTERNAL_PREFIX}need"  # (hook, arguments...)
 REFUSE = f"{INTERNAL_PREFIX}refuse"  # (reason)
 AUTOMATIC_KEY = f"{INTERNAL_PREFIX}automatic_key"  # (table)

@@ -16,7 +16,7 @@ import apsw
 
 from pyrqlite._plan import alike
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, SandboxLost, layouts_of
-from pyrqlite._plan.sandbox_plan import Shows, WorkspacePlan
+from pyrqlite._plan.sandbox_plan import SandboxPlan, Shows
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._sandbox import hooks
 from pyrqlite._sandbox.attempt import Attempt, ClockReadings
@@ -45,7 +45,7 @@ class _Definitions:
         self.prefix = f"/* {next(_numbers)} */"
 
 
-class _Savepoint(NamedTuple):
+class _SandboxSavepoint(NamedTuple):
     """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, and the hooks."""
 
     covers: Checkpoint
@@ -66,7 +66,7 @@ class TransactionSandbox:
         self._lost = ""  # why it does not have the schema of the transaction
         self._is_complete = copy.is_complete
         self._incomplete = dict.fromkeys(fold(each.table) for each in copy.missing)
-        self._savepoints: list[_Savepoint] = []
+        self._savepoints: list[_SandboxSavepoint] = []
         self._define_functions()
         self.reset()
 
@@ -157,7 +157,7 @@ class TransactionSandbox:
     # Statements
 
     def run(
-        self, plan: WorkspacePlan, rows: Sequence[Row], reserved: range, readings: ClockReadings
+        self, plan: SandboxPlan, rows: Sequence[Row], reserved: range, readings: ClockReadings
     ) -> Attempt:
         """Run a statement once for each row of values: all or nothing. Raises NeedsServer."""
         if self._lost:
@@ -339,7 +339,7 @@ class TransactionSandbox:
         self._sqlite.execute(f"SAVEPOINT s{len(self._savepoints)}")
         hooked = len(self._definitions.hooked)
         self._savepoints.append(
-            _Savepoint(self._covers.checkpoint(), hooked, self._definitions, self._lost)
+            _SandboxSavepoint(self._covers.checkpoint(), hooked, self._definitions, self._lost)
         )
 
     def release(self, depth: int) -> None:

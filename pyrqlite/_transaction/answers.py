@@ -8,7 +8,7 @@ from pyrqlite._database.versions import SCHEMA_VERSION
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.read_set import Probe
+from pyrqlite._transaction.read_set import VersionProbe
 from pyrqlite._transport.io import Flow
 
 
@@ -28,7 +28,7 @@ def take_probe(
     session: Session,
     log: Log,
     clock: Result,
-    probe: Probe | None,
+    probe: VersionProbe | None,
     probed: Result | None,
     *,
     is_of_leader: bool = True,

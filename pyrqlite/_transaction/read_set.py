@@ -31,7 +31,7 @@ class Reliance(enum.IntEnum):
     SHOWN = 2
 
 
-class Probe(NamedTuple):
+class VersionProbe(NamedTuple):
     """The query for the regions that are newer, and the state of the read set when it was made."""
 
     item: Item
@@ -172,7 +172,7 @@ class ReadSet:
         steps = (step for step in assumed if step.follows_writes and not step.is_local)
         self.settle([step for step in steps if step not in shown], time)
 
-    def probe(self) -> Probe:
+    def probe(self) -> VersionProbe:
         """Return the query for the regions that are newer than the time."""
         since = min(
             (each for each in (self.time, self._assumed_since) if each is not None), default=0
@@ -183,9 +183,9 @@ class ReadSet:
             self._partitions.update(region.partition_range for region in self._new_regions)
             self._new_regions.clear()
             query = versions.changed_partitions(since, self._partitions)
-        return Probe(query, self._additions, self.latest)
+        return VersionProbe(query, self._additions, self.latest)
 
-    def advance(self, probe: Probe, result: Result, time: int) -> None:
+    def advance(self, probe: VersionProbe, result: Result, time: int) -> None:
         """Take the result of a probe from a snapshot of this time. Without a version table the time is 0."""
         if time < probe.latest:  # a restore has put the clock back
             self.doubt_all()

@@ -16,7 +16,7 @@ from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.old_servers import check_for_old_server
 from pyrqlite._plan.overrides import used_override
 from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
-from pyrqlite._plan.sandbox_plan import Shows, WorkspacePlan, plan_on_new_tables
+from pyrqlite._plan.sandbox_plan import SandboxPlan, Shows, plan_on_new_tables
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._transaction.steps import Binding, Step, Write
@@ -161,20 +161,20 @@ def define_locally(
     )
 
 
-def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace, WorkspacePlan]]:
+def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace, SandboxPlan]]:
     workspace, log = transaction.workspace_for(prepared.schema), transaction.log
     schema = (log.changes_schema and prepared.schema) or workspace.schema
     plan = prepared.completed.of(prepared.frozen, schema)
     _check_overrides(workspace, plan)
     if workspace.has_old_server:
         check_for_old_server(prepared.frozen, schema, plan.used_names, prepared.rows)
-    if not isinstance(plan.workspace, str):
-        return workspace, plan.workspace
+    if not isinstance(plan.sandbox, str):
+        return workspace, plan.sandbox
     if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
         whole = yield from workspace.whole_tables()
         if plan.access.wide.tables <= whole:
             return workspace, plan_on_new_tables(prepared.frozen, schema)
-    raise NeedsServer(plan.workspace)
+    raise NeedsServer(plan.sandbox)
 
 
 def _check_overrides(workspace: Workspace, plan: Plan) -> None:

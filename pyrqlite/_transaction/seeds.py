@@ -22,7 +22,7 @@ class SeedRows(NamedTuple):
     time: int
 
 
-class _Read(NamedTuple):
+class _SeedRead(NamedTuple):
     seed: Seed
     values: Row
     found: SeedRows
@@ -33,7 +33,7 @@ class Seeds:
     """The latest reads of a transaction. They are not looked at before a write misses a cover."""
 
     def __init__(self) -> None:
-        self._reads: deque[_Read] = deque()
+        self._reads: deque[_SeedRead] = deque()
         self._rows = self._bytes = 0  # of these reads
         self._known: dict[Cover, SeedRows] = {}
         self._known_bytes = 0
@@ -45,7 +45,7 @@ class Seeds:
         if size > _MOST_BYTES:
             return
         found = SeedRows(rows[:_MOST_ROWS], read, read.time)
-        self._reads.append(_Read(seed, values, found, size))
+        self._reads.append(_SeedRead(seed, values, found, size))
         self._rows += len(found.rows) or 1
         self._bytes += size
         if self._bytes + self._known_bytes > _MOST_BYTES:
@@ -70,7 +70,7 @@ class Seeds:
             self._siblings.pop(each, None)
         return siblings
 
-    def _index(self, read: _Read) -> None:
+    def _index(self, read: _SeedRead) -> None:
         seed, found, layout = read.seed, read.found, read.seed.scan.layout
         if not found.rows:
             if seed.is_only_by_key and (cover := seed.scan.only_cover(read.values)):

@@ -13,7 +13,7 @@ from pyrqlite._plan.covers import Cover, Row
 from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.resolutions import raised_resolutions, trigger_definitions
-from pyrqlite._plan.sandbox_plan import WorkspacePlan
+from pyrqlite._plan.sandbox_plan import SandboxPlan
 from pyrqlite._protocol.errors import statement_error, trigger_error
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import quote_name
@@ -36,7 +36,7 @@ END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
 class Binding:
     """What the sandbox needs to run a step: a plan and its values."""
 
-    plan: WorkspacePlan
+    plan: SandboxPlan
     rows: Sequence[Row]
     reserved: range = range(0)  # the keys that the driver has put among the values
     # The results of calls that read the clock, by function and arguments. Each run gets the same ones.

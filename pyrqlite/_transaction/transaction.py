@@ -35,7 +35,7 @@ from pyrqlite._transaction.commit import Commit
 from pyrqlite._transaction.dry_run_cost import DryRunCost
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.migration import Migration
-from pyrqlite._transaction.read_set import Probe, Reliance
+from pyrqlite._transaction.read_set import Reliance, VersionProbe
 from pyrqlite._transaction.reflection import Reflection
 from pyrqlite._transaction.steps import Step, Write
 from pyrqlite._transaction.validate import has_doubts, validate
@@ -328,7 +328,7 @@ class Transaction:
             and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
         )
 
-    def probe(self) -> Probe | None:
+    def probe(self) -> VersionProbe | None:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
         read_set = self.log.read_set
         has_covers = self.workspace is not None and self.workspace.covers.steps

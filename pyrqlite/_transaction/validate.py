@@ -11,7 +11,7 @@ from pyrqlite._database.session import Session, send_query
 from pyrqlite._protocol.messages import Result
 from pyrqlite._protocol.spool import SpooledItem
 from pyrqlite._transaction.answers import follow_schema, take_probe
-from pyrqlite._transaction.covers import Covers
+from pyrqlite._transaction.fetched_covers import FetchedCovers
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import (
@@ -67,7 +67,7 @@ def validate(
     """
     read_set = log.read_set
     due = [*steps, *read_set.doubted(reliance)]
-    covers: Covers | None = None  # once the sandbox takes part
+    covers: FetchedCovers | None = None  # once the sandbox takes part
     for number in range(_MOST_ROUNDS):
         log.schema.check()
         if number >= _ROUND_OF_ALL:

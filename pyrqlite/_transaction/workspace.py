@@ -17,10 +17,10 @@ from pyrqlite._plan.sandbox_writes import redefined_table
 from pyrqlite._sandbox.pool import give_back, take_sandbox
 from pyrqlite._sql.schema import Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement
-from pyrqlite._transaction.covers import WORK_BEFORE_PAUSE, Covers, NewRows
 from pyrqlite._transaction.dependencies import Dependencies
 from pyrqlite._transaction.digest import Digest
 from pyrqlite._transaction.fetch import scale_for
+from pyrqlite._transaction.fetched_covers import WORK_BEFORE_PAUSE, FetchedCovers, NewRows
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.steps import Binding, CoverStep, SavepointStep, Step, Write
 from pyrqlite._transport.io import Flow, Sleep
@@ -53,7 +53,7 @@ class Workspace:
         self._encoding = session.database.capabilities.encoding
         self.overridden = session.database.capabilities.overridden
         self._dependencies = Dependencies(log)
-        self.covers = Covers(session, log, schema, self._dependencies)
+        self.covers = FetchedCovers(session, log, schema, self._dependencies)
         # A cover has changed, and the results of the steps were not compared since.
         self.has_new_rows = False
         self._sandbox: TransactionSandbox | None = None

@@ -92,12 +92,12 @@ def test_writes_in_autocommit_mode(enforcing: str, exactly_once: bool) -> None:
     compare(enforcing, WRITES, exactly_once=exactly_once)
 
 
-@pytest.mark.parametrize("has_workspace", [True, False])
+@pytest.mark.parametrize("has_sandbox", [True, False])
 def test_writes_in_transactions(
-    enforcing: str, has_workspace: bool, request: pytest.FixtureRequest
+    enforcing: str, has_sandbox: bool, request: pytest.FixtureRequest
 ) -> None:
-    if not has_workspace:
-        request.getfixturevalue("without_workspace")
+    if not has_sandbox:
+        request.getfixturevalue("without_sandbox")
     each_alone = [step for write in WRITES for step in ("BEGIN", write, "COMMIT")]
     compare(enforcing, each_alone)
     compare(enforcing, ["BEGIN", *WRITES, "SELECT * FROM entry", "COMMIT"])

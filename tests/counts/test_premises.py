@@ -35,10 +35,10 @@ def one(url: str, other: Connection) -> Iterator[Connection]:
         connection.rollback()
 
 
-@pytest.fixture(params=["workspace", "dry run"])
+@pytest.fixture(params=["sandbox", "dry run"])
 def each_way(request: pytest.FixtureRequest) -> None:
     if request.param == "dry run":
-        request.getfixturevalue("without_workspace")
+        request.getfixturevalue("without_sandbox")
 
 
 @pytest.mark.usefixtures("each_way")
@@ -115,7 +115,7 @@ def test_other_writes_cost_at_most_one_look(one: Connection, other: Connection) 
     one.commit()
 
 
-@pytest.mark.usefixtures("without_workspace")
+@pytest.mark.usefixtures("without_sandbox")
 def test_a_dry_run_is_not_repeated_for_its_own_premise(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO person VALUES ('ada', NULL)")
     sent = counting(one)

@@ -159,7 +159,7 @@ class TestExactlyOnce:
         "work", [work for work in WORKS if work.has_dry_run], ids=lambda work: work.name
     )
     @faults(*QUICK)
-    @pytest.mark.usefixtures("without_workspace")
+    @pytest.mark.usefixtures("without_sandbox")
     def test_dry_run_is_no_write(self, bank: Bank, work: Work, fault: Act) -> None:
         proxy = bank.proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
@@ -179,7 +179,7 @@ class TestExactlyOnce:
         bank.connect(proxy).execute("VACUUM")
         assert proxy.count(APPLY) == 1
 
-    @pytest.mark.usefixtures("without_workspace")
+    @pytest.mark.usefixtures("without_sandbox")
     def test_duplicated_dry_run(self, bank: Bank) -> None:
         [returning] = (work for work in WORKS if work.name == "returning")
         self.succeed(bank, returning, {DRY_RUN: [duplicate]}, 30.0)

@@ -218,7 +218,7 @@ def test_rowids_of_a_series_take_one_dry_run(one: Connection) -> None:
     one.commit()
 
 
-@pytest.mark.usefixtures("without_workspace")
+@pytest.mark.usefixtures("without_sandbox")
 def test_upsert_that_updates_has_the_rowid_of_sqlite_after_the_commit(one: Connection) -> None:
     one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
     cursor = one.execute(UPSERT, (8, "ann"))

@@ -60,7 +60,7 @@ def test_endless_reads_are_bounded_and_still_validated(
         one.commit()
 
 
-@pytest.mark.usefixtures("without_workspace")
+@pytest.mark.usefixtures("without_sandbox")
 def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Connection) -> None:
     fill(other, 0)
     program = [

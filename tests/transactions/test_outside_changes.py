@@ -68,7 +68,7 @@ def test_a_block_does_not_see_its_own_row_with_two_widths(
     one: Connection, shell: PlainClient, request: pytest.FixtureRequest, is_dry_run: bool
 ) -> None:
     if is_dry_run:
-        request.getfixturevalue("without_workspace")
+        request.getfixturevalue("without_sandbox")
     one.executescript(
         "CREATE TABLE tag (id INT PRIMARY KEY, name); INSERT INTO tag VALUES (1, 'a')"
     )

@@ -111,7 +111,7 @@ def test_an_index_of_a_new_table_has_the_servers_error(connect: Connect) -> None
         connection.execute("CREATE UNIQUE INDEX by_name ON new (upper(name))")
 
 
-def test_other_functions_stay_in_the_workspace(connect: Connect) -> None:
+def test_other_functions_stay_in_the_sandbox(connect: Connect) -> None:
     connection = connect()
     connection.execute("INSERT INTO plain VALUES (1, 'A')")
     sent = counting(connection)

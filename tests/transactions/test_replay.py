@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
-from pyrqlite._transaction.covers import Covers
+from pyrqlite._transaction.fetched_covers import FetchedCovers
 from pyrqlite._transaction.log import Log
 from tests.fake_clock import FakeClock
 from tests.plain_http import send_once
@@ -159,7 +159,7 @@ def test_a_read_validates_in_its_own_small_request(one: Connection, other: Conne
     assert len({len(request.body or b"") for request in requests[135::2]}) == 1
 
 
-@pytest.mark.usefixtures("without_workspace")
+@pytest.mark.usefixtures("without_sandbox")
 def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
     query(one, BALANCE, 9)
     for key in range(1, 6):
@@ -176,7 +176,7 @@ def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
     assert sent.paths == ["/db/execute", "/db/query", "/db/request", "/db/execute"]
 
 
-@pytest.mark.usefixtures("without_workspace")
+@pytest.mark.usefixtures("without_sandbox")
 @pytest.mark.parametrize(
     ("sql", "replays"),
     [
@@ -309,7 +309,7 @@ def test_a_slow_increment_notices_other_programs(
 def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
     one.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
-    with mock.patch.object(Covers, "refetch", side_effect=AssertionError):
+    with mock.patch.object(FetchedCovers, "refetch", side_effect=AssertionError):
         one.execute(WITHDRAW, (2,))
     assert query(one, BALANCE, 1) == [(10,)]
     one.commit()

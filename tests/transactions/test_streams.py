@@ -145,7 +145,7 @@ def test_converters_and_row_factories(connect: Connect, monkeypatch: pytest.Monk
 
 
 @both_ways
-@pytest.mark.usefixtures("without_workspace")
+@pytest.mark.usefixtures("without_sandbox")
 def test_it_sees_earlier_writes_of_its_transaction(one: Connection, query: str) -> None:
     one.execute("UPDATE t SET a = 9 WHERE id = 40")
     rows: list[Any] = []

@@ -52,7 +52,7 @@ _STEPS = 2000
 
 
 @dataclass(slots=True)
-class Known:
+class LeaderState:
     """What a cluster's leader has said: the random number of its database, and the latest time that matters."""
 
     database: int
@@ -98,7 +98,7 @@ class NodeFile:
         self._identity: tuple[int, ...] = ()
         self._schema: Schema | None = None
         self._accesses: list[tuple[Any, ...]] = []
-        self._seen = Known(0, 0)
+        self._seen = LeaderState(0, 0)
         self._retry_at = self._until = 0.0
         with_lock(self, NodeFile.close)  # it is still open if the fork has not run `_before_fork`
 
@@ -124,7 +124,7 @@ class NodeFile:
         self,
         query: Query,
         columns: Columns,
-        known: Known,
+        known: LeaderState,
         access: Access | None = None,
         fetches: Sequence[Item] = (),
     ) -> FileRows | None:
@@ -141,12 +141,12 @@ class NodeFile:
         connection: apsw.Connection,
         query: Query,
         columns: Columns,
-        known: Known,
+        known: LeaderState,
         access: Access | None,
         fetches: Sequence[Item],
     ) -> FileRows | None:
         if self._seen.time < known.time or self._seen.database != known.database:
-            self._seen = Known(*connection.execute(versions.DATABASE_AND_CLOCK).get)
+            self._seen = LeaderState(*connection.execute(versions.DATABASE_AND_CLOCK).get)
             if self._seen.time < known.time or self._seen.database != known.database:
                 return None
         if self._verdict(query.original.text).columns is not columns:
@@ -247,7 +247,7 @@ class NodeFile:
         """Close the connection. The next read opens it again."""
         with self._lock:
             connection, self._connection = self._connection, None
-            self._schema, self._seen = None, Known(0, 0)
+            self._schema, self._seen = None, LeaderState(0, 0)
             self._verdict.cache_clear()
             if connection is not None:
                 self.generation += 1

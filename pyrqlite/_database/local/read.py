@@ -10,7 +10,7 @@ from time import monotonic
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database import versions
 from pyrqlite._database.local.file_freshness import FileFreshness
-from pyrqlite._database.local.node_file import Known, NodeFile
+from pyrqlite._database.local.node_file import LeaderState, NodeFile
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
 from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._logs import logger
@@ -51,7 +51,9 @@ def read_local(
     if overridden and file.may_use(query, overridden):
         return None
     time = session.database.clock.latest
-    known = Known(local.database, time if options.at_least is None else max(time, options.at_least))
+    known = LeaderState(
+        local.database, time if options.at_least is None else max(time, options.at_least)
+    )
     if snapshot is None:
         found = file.read(query, columns, known)
     else:

@@ -14,7 +14,14 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.determinism.calls import keep_names
-from pyrqlite._plan.determinism.unique_rows import Cell, Known, Relation, Rows, Scope, reference_to
+from pyrqlite._plan.determinism.unique_rows import (
+    Cell,
+    Known,
+    Relation,
+    RelationScope,
+    Rows,
+    reference_to,
+)
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Index, Schema, Table
@@ -83,7 +90,7 @@ def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
 
 def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
     """Yield the queries of which only some rows count, or whose order has an effect."""
-    waiting = [(root, Scope(schema, {}), False)]
+    waiting = [(root, RelationScope(schema, {}), False)]
     while waiting:
         node, scope, is_chosen = waiting.pop()
         match node:
@@ -99,7 +106,7 @@ def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
                 waiting.append((query, scope, True))
             case tree.Insert() | tree.Update() | tree.Delete():
                 scope = scope.with_tables(node.with_)
-                target = Rows(_as_query(node), Scope(schema, {}))
+                target = Rows(_as_query(node), RelationScope(schema, {}))
                 if has_limit(target.query):
                     yield target
                 ordered = None
@@ -117,7 +124,9 @@ def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
                 waiting += ((part, scope, False) for part in node.children())
 
 
-def _parts(query: tree.Query, scope: Scope) -> Iterator[tuple[tree.Node, Scope, bool]]:
+def _parts(
+    query: tree.Query, scope: RelationScope
+) -> Iterator[tuple[tree.Node, RelationScope, bool]]:
     for part in query.children():
         rows = Rows(query, scope, part if isinstance(part, tree.Select) else None)
         yield part, rows.scope if part is query.with_ else rows.scope._replace(outer=rows), False

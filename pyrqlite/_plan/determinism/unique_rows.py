@@ -23,15 +23,15 @@ _NUMERIC = ("INTEGER", "REAL", "NUMERIC")
 _ROWID = "\0rowid"  # no column can have this name
 
 
-class Scope(NamedTuple):
+class RelationScope(NamedTuple):
     """What the names in a query can mean."""
 
     schema: Schema
     # A name is None inside of its own definition.
-    common: Mapping[str, tuple[tree.CommonTable, Scope] | None]
+    common: Mapping[str, tuple[tree.CommonTable, RelationScope] | None]
     outer: Rows | None = None
 
-    def with_tables(self, clause: tree.With | None) -> Scope:
+    def with_tables(self, clause: tree.With | None) -> RelationScope:
         """Return the scope after a WITH clause."""
         if clause is None:
             return self
@@ -39,7 +39,7 @@ class Scope(NamedTuple):
         common.update((table.name.folded, (table, scope)) for table in clause.tables)
         return scope
 
-    def inside(self, name: str, defined: Scope) -> Scope:
+    def inside(self, name: str, defined: RelationScope) -> RelationScope:
         """Return the scope in the definition of a common table or view. It ends any recursion."""
         entered = {each: None for each, found in self.common.items() if found is None}
         return defined._replace(common={**defined.common, **entered, name: None})
@@ -127,7 +127,9 @@ class Known:
 class Rows:
     """The rows of a query. Of a compound query, `select` is the first part."""
 
-    def __init__(self, query: tree.Query, scope: Scope, select: tree.Select | None = None) -> None:
+    def __init__(
+        self, query: tree.Query, scope: RelationScope, select: tree.Select | None = None
+    ) -> None:
         first = query.cores[0]
         self.query = query
         self.scope = scope.with_tables(query.with_)
@@ -393,7 +395,7 @@ def reference_to(relation: Relation, column: str) -> tree.Reference:
     return tree.Reference(None, table, name)
 
 
-def _relation(source: tree.Source, scope: Scope) -> Relation:
+def _relation(source: tree.Source, scope: RelationScope) -> Relation:
     alias = source.alias.text if source.alias else None
     if isinstance(source.relation, tree.From):
         return Relation(alias or "")
@@ -410,7 +412,7 @@ def _relation(source: tree.Source, scope: Scope) -> Relation:
     if view := scope.schema.views.get(name):
         if isinstance(view.definition, tree.Unknown) or scope.common.get(name, ()) is None:
             return Relation(alias)
-        scope = scope.inside(name, Scope(scope.schema, {}))
+        scope = scope.inside(name, RelationScope(scope.schema, {}))
         return _derived(alias, view.definition.query, view.definition.columns, scope)
     table = scope.schema.tables.get(name)
     if table is None:  # a function such as json_each, a table of SQLite, or a mistake
@@ -419,7 +421,9 @@ def _relation(source: tree.Source, scope: Scope) -> Relation:
     return Relation(alias, table, None, columns, has_one_order=name.startswith("sqlite_"))
 
 
-def _derived(alias: str, query: tree.Query, names: tree.NameList | None, scope: Scope) -> Relation:
+def _derived(
+    alias: str, query: tree.Query, names: tree.NameList | None, scope: RelationScope
+) -> Relation:
     rows = Rows(query, scope)
     columns = names.folded if names else tuple(name for name, _ in rows.results or ()) or None
     return Relation(alias, None, rows, columns, has_one_order=not scope.reads_stored_rows(query))

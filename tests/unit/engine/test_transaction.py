@@ -73,7 +73,7 @@ def newer_in_turn(node: Node, request: Request) -> Reply:
 
 
 @pytest.fixture
-def made(without_workspace: None) -> EngineSession:
+def made(without_sandbox: None) -> EngineSession:
     """A session with an open transaction."""
     found = session(SCHEMA)
     found.begin()
@@ -118,7 +118,7 @@ class TestDryRun:
         )
         assert sent.request.kind.repeatable
 
-    def test_may_be_repeated(self, without_workspace: None) -> None:
+    def test_may_be_repeated(self, without_sandbox: None) -> None:
         made = session(SCHEMA, host="a,b")
         made.begin()
         nodes = do(made, UPDATE, AnswerLost("reset"), TRIED)
@@ -257,7 +257,7 @@ class TestOthersWhoWait:
     """A client that never conflicts would commit again and again before those who have to wait for a lock."""
 
     @pytest.fixture
-    def made(self, without_workspace: None) -> EngineSession:
+    def made(self, without_sandbox: None) -> EngineSession:
         schema = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
         found = session(replace(schema, version=SCHEMA.version))  # that of the canned answers
         found.begin()

@@ -18,7 +18,7 @@ import pytest
 from pyrqlite import InterfaceError, _forks
 from pyrqlite._database import versions
 from pyrqlite._database.local import node_file
-from pyrqlite._database.local.node_file import FileRows, Known, NodeFile
+from pyrqlite._database.local.node_file import FileRows, LeaderState, NodeFile
 from pyrqlite._plan.access import UNKNOWN
 from pyrqlite._plan.driver_tables import VERSIONS, create
 from pyrqlite._plan.plan import access_of
@@ -27,7 +27,7 @@ from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, parse
 from pyrqlite.types import adapt
 
-KNOWN = Known(database=5, time=10)
+KNOWN = LeaderState(database=5, time=10)
 BY_KEY = "SELECT id, name FROM t WHERE id = ?"
 
 
@@ -67,7 +67,7 @@ def query(sql: str, *values: Any) -> Query:
     return Query(statement, statement, bind(values, adapt).values)
 
 
-def read(file: NodeFile, sql: str, *values: Any, known: Known = KNOWN) -> FileRows | None:
+def read(file: NodeFile, sql: str, *values: Any, known: LeaderState = KNOWN) -> FileRows | None:
     asked = query(sql, *values)
     columns = file.columns_of(asked)
     return None if columns is None else file.read(asked, columns, known)
@@ -174,10 +174,10 @@ def test_files_that_were_replaced(file: NodeFile, tmp_path: Path, replaced: str)
 def test_an_older_file_and_that_of_another_cluster(
     file: NodeFile, node: sqlite3.Connection
 ) -> None:
-    assert read(file, BY_KEY, 1, known=Known(5, 11)) is None
-    assert read(file, BY_KEY, 1, known=Known(6, 10)) is None
+    assert read(file, BY_KEY, 1, known=LeaderState(5, 11)) is None
+    assert read(file, BY_KEY, 1, known=LeaderState(6, 10)) is None
     node.execute(f"UPDATE {VERSIONS} SET n = 12 WHERE name = ''")
-    assert read(file, BY_KEY, 1, known=Known(5, 11)) is not None
+    assert read(file, BY_KEY, 1, known=LeaderState(5, 11)) is not None
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
     """)
     schema = schema_of(database)
     sandbox = TransactionSandbox(schema, "UTF-8")
-    update = plan(parse("UPDATE shelf SET product = 9 WHERE id = ?"), schema).workspace
+    update = plan(parse("UPDATE shelf SET product = 9 WHERE id = ?"), schema).sandbox
     compiled: list[int] = []
 
     def authorize(action: int, *_: object) -> int:

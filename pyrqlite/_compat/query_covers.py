@@ -1,6 +1,6 @@
 """The covers with all rows that a query can touch, for one fetch. It is pure.
 
-The scans are those of a transaction's workspace. Here the server also follows their links, by subqueries. So the
+The scans are those of a transaction's sandbox. Here the server also follows their links, by subqueries. So the
 rows are of one moment, and the fetch is an ordinary read: it sees own writes, and a commit validates it.
 """
 

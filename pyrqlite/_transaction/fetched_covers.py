@@ -42,7 +42,7 @@ class NewRows(NamedTuple):
     has_same_keys: bool  # only other values differ
 
 
-class Covers:
+class FetchedCovers:
     """The rows that a transaction has of the server, without its own writes."""
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Hostile programs for the workspace, and a sabotage for each of its rules."""
+"""Hostile programs for the sandbox, and a sabotage for each of its rules."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from pyrqlite._plan.sandbox_plan import Shows, plan_workspace
+from pyrqlite._plan.sandbox_plan import Shows, plan_sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from tests.model.program import Call, Mode, Program, Step
 from tests.model.search import Checker
@@ -282,7 +282,7 @@ HOOKS = "_sandbox.hooks.Hooks"
 
 
 def plan_that_shows_nothing(*arguments: Any) -> object:
-    return replace(plan_workspace(*arguments), shows=Shows.NOTHING)
+    return replace(plan_sandbox(*arguments), shows=Shows.NOTHING)
 
 
 def reset_only_once(sandbox: TransactionSandbox, reset: Any = TransactionSandbox.reset) -> None:
@@ -296,9 +296,9 @@ SABOTAGES = {
     "next transaction": (f"{SANDBOX}.TransactionSandbox.reset", reset_only_once),
     "claim a job": ("_plan.sandbox_writes.depends_on_order", returns(False)),
     "shown row changes": (f"{DEPENDENCIES}._show", returns(None)),
-    "updated row is deleted": ("_plan.plan.plan_workspace", plan_that_shows_nothing),
+    "updated row is deleted": ("_plan.plan.plan_sandbox", plan_that_shows_nothing),
     "rows go through a trigger": (f"{DEPENDENCIES}._with_sources", lambda _, own: [*own]),
-    "returned row changes": ("_transaction.covers._are_same", returns(True)),
+    "returned row changes": ("_transaction.fetched_covers._are_same", returns(True)),
     "INSTEAD OF": (f"{SANDBOX}.TransactionSandbox.mark_stale", returns(None)),
     "read without a row": ("_plan.sandbox_plan._is_only_by_key", returns(True)),
     "large table": ("_transaction.fetch._texts", returns([])),

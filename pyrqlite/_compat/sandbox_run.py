@@ -9,9 +9,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from pyrqlite._compat.fetch import query_covers
 from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.interrupts import Progress
+from pyrqlite._compat.query_covers import query_covers
 from pyrqlite._compat.rewrite import add_value, arranged, rewrite, with_numbers
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
@@ -36,7 +36,7 @@ from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
-    from pyrqlite._compat.local_copy import Authorizer, LocalCopy
+    from pyrqlite._compat.function_sandbox import Authorizer, FunctionSandbox
 
 _USE_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DEFINITION)
 _IN_CLIENT = ("json_each", "json_tree")  # the virtual tables that need no server
@@ -46,30 +46,30 @@ class FunctionError(OperationalError, NotSupportedError):
     """A statement needs a function of the program where only the server can run it. Nothing was applied."""
 
 
-class Copies:
-    """Keeps a local copy for the next statement. A function may run one itself, and then gets another copy."""
+class Sandboxes:
+    """Keeps a sandbox for the next statement. A function may run one itself, and then gets another one."""
 
     def __init__(self) -> None:
-        self._idle: list[LocalCopy] = []
+        self._idle: list[FunctionSandbox] = []
 
     @contextmanager
     def take(
         self, session: EngineSession, schema: Schema, functions: Functions
-    ) -> Iterator[LocalCopy]:
-        """Return a block with a copy that has this schema and these functions."""
+    ) -> Iterator[FunctionSandbox]:
+        """Return a block with a sandbox that has this schema and these functions."""
         with fork_barrier():
-            from pyrqlite._compat.local_copy import LocalCopy  # it imports apsw
+            from pyrqlite._compat.function_sandbox import FunctionSandbox  # it imports apsw
 
         try:
-            copy = self._idle.pop()
+            sandbox = self._idle.pop()
         except IndexError:
-            copy = None
-        if copy is None or copy.schema is not schema or copy.functions is not functions:
-            copy = LocalCopy(schema, functions, session.database.capabilities.encoding)
+            sandbox = None
+        if sandbox is None or sandbox.schema is not schema or sandbox.functions is not functions:
+            sandbox = FunctionSandbox(schema, functions, session.database.capabilities.encoding)
         try:
-            yield copy
+            yield sandbox
         finally:
-            self._idle = [copy]
+            self._idle = [sandbox]
 
 
 def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
@@ -125,18 +125,18 @@ def _in_columns(query: Statement, schema: Schema) -> set[str]:
     return set[str]().union(*map(operations_in, nodes))
 
 
-class LocalRun:
+class SandboxRun:
     """One statement that uses what only the client has."""
 
     def __init__(
         self,
         session: EngineSession,
         functions: Functions,
-        copies: Copies,
+        sandboxes: Sandboxes,
         options: CallOptions,
         progress: Progress,
     ) -> None:
-        self._session, self._functions, self._copies = session, functions, copies
+        self._session, self._functions, self._sandboxes = session, functions, sandboxes
         self._options, self._progress = options.replace(batch_rows=0), progress
 
     def execute(
@@ -155,9 +155,9 @@ class LocalRun:
             return (yield from self._write(statement, rows))
         except NeedsServer as reason:
             schema = yield from schema_of(self._session)
-            with self._copies.take(self._session, schema, self._functions) as copy:
-                if copy.copy.is_complete and statement.kind is StatementKind.READ:
-                    copy.compile(statement)  # it may just be wrong
+            with self._sandboxes.take(self._session, schema, self._functions) as sandbox:
+                if sandbox.copy.is_complete and statement.kind is StatementKind.READ:
+                    sandbox.compile(statement)  # it may just be wrong
             raise FunctionError(
                 f"the server cannot call {cause}, which this program has defined in Python, and the client "
                 f"cannot run the statement: {reason}. Read the rows with a narrower query, compute in the "
@@ -195,8 +195,8 @@ class LocalRun:
                 found.append((layout, rows_in_value(layout, text)))
         if name := _first_of(STATE_FUNCTIONS - names, query, schema):
             raise NeedsServer(f"it calls {name}()")
-        with self._copies.take(session, schema, self._functions) as copy:
-            return copy.query(
+        with self._sandboxes.take(session, schema, self._functions) as sandbox:
+            return sandbox.query(
                 query, arranged(query, values), found, self._progress.must_stop, authorizer
             )
 
@@ -213,9 +213,9 @@ class LocalRun:
             if edits and call.start < edits[-1].stop:
                 continue  # it is inside the last one
             single = parse_once(f"SELECT {query.text_of(call)}")
-            with self._copies.take(self._session, schema, self._functions) as copy:
+            with self._sandboxes.take(self._session, schema, self._functions) as sandbox:
                 try:
-                    [[value]] = copy.query(
+                    [[value]] = sandbox.query(
                         single, arranged(single, values), (), self._progress.must_stop, None
                     ).rows
                 except DatabaseError:
@@ -259,8 +259,8 @@ class LocalRun:
             raise NeedsServer("it is a definition")
         yield from apply_settings(session, write)
         schema = yield from schema_of(session, is_confirmed=True)
-        with self._copies.take(session, schema, self._functions) as copy:
-            outcome = copy.compile(write)
+        with self._sandboxes.take(session, schema, self._functions) as sandbox:
+            outcome = sandbox.compile(write)
         session.for_statement()
         for row in rows:
             if (yield from self._query(_first_row(with_numbers(write)), [*row])).rows:

@@ -23,7 +23,7 @@ Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int
 _INSTRUCTIONS_PER_CHECK = 1000
 
 
-class LocalCopy(Sandbox):
+class FunctionSandbox(Sandbox):
     """It has rows only while a query runs."""
 
     def __init__(self, schema: Schema, functions: Functions, encoding: str) -> None:
