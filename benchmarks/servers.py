@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pyrqlite.local_cluster import find_rqlited
-from tests.plain_http import send_once
-from tests.rqlited import NodeOptions, running_cluster
+from tests.support.plain_http import send_once
+from tests.support.rqlited import NodeOptions, running_cluster
 
 
 @dataclass(frozen=True)

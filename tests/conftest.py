@@ -14,9 +14,9 @@ from pyrqlite._database import own_writes
 from pyrqlite._database.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
-from tests.fake_clock import FakeClock, installed_clock
-from tests.properties import SCALE
-from tests.rqlited import (
+from tests.support.fake_clock import FakeClock, installed_clock
+from tests.support.properties import SCALE
+from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     RqlitedNode,
@@ -24,8 +24,8 @@ from tests.rqlited import (
     running_node,
     version_of,
 )
-from tests.servers import ClusterFactory, NodeFactory, RunningServer, Server, fresh
-from tests.worlds import ASYNCIO, SYNC, World, give_transports_back
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, fresh
+from tests.support.worlds import ASYNCIO, SYNC, World, give_transports_back
 
 NOT_FOUND = "rqlited not found"
 NEEDS = {

@@ -12,7 +12,7 @@ from benchmarks import worker
 from benchmarks.cases import CASES, Session
 from benchmarks.postgres import workloads
 from benchmarks.postgres.clients import connect
-from tests.plain_http import send_once
+from tests.support.plain_http import send_once
 
 # Each with its number of clients.
 TRANSACTIONS: dict[str, tuple[workloads.Workload, int]] = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import pyrqlite
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO t VALUES (1, 0)"
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 SHOP = """
 CREATE TABLE customer (

@@ -13,7 +13,7 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from tests.compat.conftest import Compare
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 
 def answering(answer: int, action: int, *names: str) -> Any:

@@ -20,7 +20,7 @@ from pyrqlite._database import versions
 from pyrqlite._protocol.messages import Result
 from pyrqlite._protocol.without_foreign_keys import write_request
 from rqlite_embedded import EmbeddedServer, Options
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 TABLES = ("entry", "tag", "node", "day", "lost", "feed", "event", "note")
 FEEDS = f"""

@@ -14,7 +14,7 @@ import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._plan.covers import Limits
 from tests.compat.conftest import Compare
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.transactions.clients import counting
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.compat.conftest import Compare
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 
 def test_the_objects_are_those_of_the_standard_classes(compare: Compare) -> None:

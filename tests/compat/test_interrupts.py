@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.compat.conftest import Compare
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.transactions.clients import counting
 
 # It takes a minute or so.

@@ -18,7 +18,7 @@ import pytest
 import pyrqlite
 from pyrqlite.sqlite3 import redirect
 from tests.docs.pages import steps
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 WRITE = "import sqlite3; sqlite3.connect('app.db').executescript('CREATE TABLE t (a); INSERT INTO t VALUES (1)')"
 

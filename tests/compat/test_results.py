@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite import dbapi2, sqlite3
 from tests.compat.conftest import Compare
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 TEXTS = ["René".encode("latin-1"), b"a\0b", "\ufffd é".encode(), b"\xed\xa0\x80", b"\0\xff", b""]
 

@@ -13,7 +13,7 @@ import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._transaction.transaction import Transaction
 from tests.compat.conftest import Compare
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 AUDIT = "CREATE TRIGGER audit AFTER UPDATE ON sale BEGIN INSERT INTO log VALUES (new.price); END"
 TO_VIRTUAL_TABLE = "INSERT INTO search VALUES ('Eve')"

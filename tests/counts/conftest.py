@@ -10,9 +10,9 @@ import pytest
 from pyrqlite._database import database
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
-from tests.fake_clock import FakeClock
-from tests.rqlited import NodeOptions, running_node
-from tests.servers import fresh
+from tests.support.fake_clock import FakeClock
+from tests.support.rqlited import NodeOptions, running_node
+from tests.support.servers import fresh
 
 
 @pytest.fixture(scope="package", params=[False, True], ids=["keys_off", "keys_on"])

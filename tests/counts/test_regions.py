@@ -24,10 +24,10 @@ from rqlite_embedded import EmbeddedServer
 from tests.counts import catalog
 from tests.counts.catalog import Article, Maker
 from tests.counts.meter import Cost, is_logged, measure
-from tests.fake_clock import FakeClock
-from tests.plain_http import send_once
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import send_once
+from tests.support.worlds import replace_transport
 from tests.transactions.clients import query
-from tests.worlds import replace_transport
 
 
 def round_trips(cost: Cost) -> int:

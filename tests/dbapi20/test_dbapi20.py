@@ -7,9 +7,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import dbapi2
-from tests import worlds
-from tests.rqlited import RqlitedNode
-from tests.servers import Server, fresh
+from tests.support import worlds
+from tests.support.rqlited import RqlitedNode
+from tests.support.servers import Server, fresh
 
 # The suite closes connections without a commit, as a program that does not care for its writes.
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")

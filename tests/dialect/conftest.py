@@ -9,8 +9,8 @@ from typing import Any, Protocol
 import pytest
 from sqlalchemy import Engine, create_engine
 
-from tests.servers import RunningServer
 from tests.sqlalchemy_suite.server import dialect_url
+from tests.support.servers import RunningServer
 
 
 class MakeEngine(Protocol):

@@ -12,7 +12,7 @@ from alembic.operations import Operations
 from sqlalchemy import Column, Connection, Engine, Integer, NullPool, create_engine, exc, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from tests.busy_writer import busy_writer
+from tests.support.busy_writer import busy_writer
 
 Run = Callable[[Callable[[Connection], None]], None]
 # Longer than the name that Alembic gives to the copy.

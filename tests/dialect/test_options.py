@@ -14,8 +14,8 @@ import pyrqlite
 from tests.dialect.conftest import MakeEngine
 from tests.dialect.counting import requests
 from tests.dialect.models import Author, Base
-from tests.servers import ClusterFactory, NodeFactory
 from tests.sqlalchemy_suite.server import dialect_url
+from tests.support.servers import ClusterFactory, NodeFactory
 
 
 def level_of(target: str) -> str | None:

@@ -18,8 +18,8 @@ from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.counts.meter import measure
 from tests.dialect.conftest import MakeEngine
-from tests.servers import RunningServer
-from tests.worlds import World, give_transports_back, replace_transport
+from tests.support.servers import RunningServer
+from tests.support.worlds import World, give_transports_back, replace_transport
 
 READ = text("SELECT n FROM t")
 

@@ -9,9 +9,9 @@ from sqlalchemy import BigInteger, create_engine, func, insert, update
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
-from tests.rqlited import RqlitedCluster, wait_until
-from tests.servers import fresh
 from tests.sqlalchemy_suite.server import dialect_url
+from tests.support.rqlited import RqlitedCluster, wait_until
+from tests.support.servers import fresh
 
 
 class Base(DeclarativeBase):

@@ -14,8 +14,8 @@ from alembic.util import CommandError
 from sqlalchemy import Connection, NullPool, create_engine
 
 import pyrqlite
-from tests.busy_writer import Traffic, busy_writer
-from tests.servers import RunningServer
+from tests.support.busy_writer import Traffic, busy_writer
+from tests.support.servers import RunningServer
 
 ENV = """
 import sqlalchemy as sa

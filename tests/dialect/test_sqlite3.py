@@ -16,7 +16,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 
 class Base(DeclarativeBase):

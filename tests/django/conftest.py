@@ -10,8 +10,8 @@ import pytest
 from django.apps import apps
 from django.db import connections
 
-from tests.rqlited import NodeOptions, running_node
-from tests.servers import Server, fresh
+from tests.support.rqlited import NodeOptions, running_node
+from tests.support.servers import Server, fresh
 
 
 @pytest.fixture(scope="session")

@@ -46,7 +46,7 @@ update update_only_fields validation xor_lookups
 """
 
 SETTINGS = """
-from tests.known_syntax import require_known_syntax
+from tests.support.known_syntax import require_known_syntax
 
 require_known_syntax()
 DATABASES = {{

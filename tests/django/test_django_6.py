@@ -14,7 +14,7 @@ from django.db import NotSupportedError, models, transaction
 from django.db.models import functions
 
 from tests.django.conftest import use
-from tests.servers import fresh
+from tests.support.servers import fresh
 
 pytestmark = pytest.mark.skipif(django.VERSION < (6, 1), reason="needs Django 6.1")
 

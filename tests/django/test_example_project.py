@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.rqlited import free_port, wait_until
+from tests.support.rqlited import free_port, wait_until
 
 pytestmark = pytest.mark.slow
 

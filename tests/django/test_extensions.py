@@ -13,8 +13,8 @@ from django.db.models.functions import MD5, Sin
 
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
-from tests.extensions import build_extension
-from tests.rqlited import NodeOptions, running_node
+from tests.support.extensions import build_extension
+from tests.support.rqlited import NodeOptions, running_node
 
 pytestmark = pytest.mark.rqlited
 

@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 from django_rqlite.bindings import Place, bind, inline
 from django_rqlite.functions import TEMPLATES, reverse_without_loop, template_of
 from tests.django.values import Asker
-from tests.properties import examples
+from tests.support.properties import examples
 
 TEXT = st.one_of(
     st.none(),

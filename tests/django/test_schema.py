@@ -13,10 +13,10 @@ from django.db.migrations.recorder import MigrationRecorder
 from django.db.models.functions import Upper
 from django.utils import timezone
 
-from tests.busy_writer import busy_writer
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer, Order
-from tests.servers import Server, fresh
+from tests.support.busy_writer import busy_writer
+from tests.support.servers import Server, fresh
 
 SERVERS = ["embedded_with_everything", "rqlited_with_keys", "embedded_server", "rqlited_node"]
 

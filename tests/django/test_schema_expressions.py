@@ -18,7 +18,7 @@ from django.utils import timezone
 
 from tests.counts.meter import measure
 from tests.django.conftest import use
-from tests.servers import fresh
+from tests.support.servers import fresh
 
 BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")
 INDIA = datetime.timezone(datetime.timedelta(hours=5, minutes=30))

@@ -15,7 +15,7 @@ from django_rqlite import temporal
 from django_rqlite.temporal import AS_STORED, Zones
 from django_rqlite.zones import zone
 from tests.django.values import Asker
-from tests.properties import STEP, examples
+from tests.support.properties import STEP, examples
 
 EPOCH = datetime.datetime(1970, 1, 1)
 ZONES = sorted(zoneinfo.available_timezones())

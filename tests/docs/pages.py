@@ -29,7 +29,7 @@ from pathlib import Path
 from textwrap import dedent
 
 from pyrqlite.local_cluster import LocalCluster, find_rqlited
-from tests.rqlited import free_port, wait_until
+from tests.support.rqlited import free_port, wait_until
 
 _BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
 _FILE = re.compile(r"`([\w./-]+\.\w+)`")

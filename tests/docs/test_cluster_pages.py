@@ -16,7 +16,7 @@ import yaml
 
 import pyrqlite
 from tests.docs.pages import steps
-from tests.rqlited import free_port, wait_until
+from tests.support.rqlited import free_port, wait_until
 
 GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 

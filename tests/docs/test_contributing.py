@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = sorted({str(file.relative_to(ROOT).parent) for file in ROOT.glob("tests/*/__init__.py")})
+FOLDERS = sorted({f"tests/{file.parent.name}" for file in ROOT.glob("tests/*/test_*.py")})
 # They bring a pytest plugin, or tests of others: a call of their own.
 SUITES = {"tests/sqlalchemy_suite", "tests/sqlite3_suite"}
 

@@ -21,7 +21,7 @@ import uvicorn
 from starlette.applications import Starlette
 
 import pyrqlite
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rqlite_embedded import Handler
-from tests.plain_http import PlainClient
+from tests.support.plain_http import PlainClient
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, open_database
 from tests.embedded.asking import Ask, in_process, over_http
-from tests.plain_http import PlainClient
+from tests.support.plain_http import PlainClient
 
 
 @pytest.fixture

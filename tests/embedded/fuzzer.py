@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.embedded.processes import process
-from tests.plain_http import PlainClient
+from tests.support.plain_http import PlainClient
 
 _PATHS = (
     *("/db/execute", "/db/query", "/db/request", "/db/sql", "/db/load", "/db/backup", "/status"),

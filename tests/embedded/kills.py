@@ -10,7 +10,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 from tests.embedded.processes import process
-from tests.plain_http import PlainClient, send_once
+from tests.support.plain_http import PlainClient, send_once
 
 WRITERS = 4
 _TABLE = b'["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY)"]'

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.plain_http import send_once
+from tests.support.plain_http import send_once
 
 DEADLINE = 20.0
 

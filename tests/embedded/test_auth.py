@@ -13,7 +13,7 @@ import pytest
 from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded.auth import Credentials, CredentialsError
 from tests.embedded.asking import Ask, over_http
-from tests.plain_http import PlainClient
+from tests.support.plain_http import PlainClient
 
 USERS = [
     {"username": "all", "password": "secret", "perms": ["all"]},

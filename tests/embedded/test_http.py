@@ -11,7 +11,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options, http
 from tests.embedded.asking import Ask
-from tests.plain_http import send_once
+from tests.support.plain_http import send_once
 
 HOST = b"Host: x\r\n"
 SELECT = b'["SELECT 1"]'

@@ -25,7 +25,7 @@ from rqlite_embedded.queued import Settings
 from rqlite_embedded.session import Session, TimedOut
 from tests.embedded.asking import Ask, in_process, over_http
 from tests.embedded.processes import wait_until
-from tests.plain_http import PlainClient
+from tests.support.plain_http import PlainClient
 
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT count(*) FROM c"
 SOON = "db_timeout=20ms"

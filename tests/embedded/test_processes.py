@@ -18,7 +18,7 @@ from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from tests.embedded.asking import in_process
 from tests.embedded.kills import end_under_load, stored
 from tests.embedded.processes import process, wait_until
-from tests.plain_http import PlainClient, send_once
+from tests.support.plain_http import PlainClient, send_once
 
 
 def test_acknowledged_writes_survive_a_kill(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded.queued import Settings
 from tests.embedded.asking import Ask, over_http
 from tests.embedded.processes import wait_until
-from tests.plain_http import PlainClient
+from tests.support.plain_http import PlainClient
 
 TABLE = "CREATE TABLE t (a)"
 INSERT = "INSERT INTO t VALUES (1)"

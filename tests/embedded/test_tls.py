@@ -9,7 +9,7 @@ import pytest
 import trustme
 
 from rqlite_embedded import TLS, EmbeddedServer, Options
-from tests.plain_http import send_once
+from tests.support.plain_http import send_once
 
 
 @pytest.fixture(scope="module")

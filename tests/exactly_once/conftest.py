@@ -12,8 +12,8 @@ import pyrqlite
 from pyrqlite._plan.driver_tables import ROW_KEYS, create
 from pyrqlite.connection import Connection
 from tests.exactly_once.proxy import Act, Proxy
-from tests.servers import RunningServer
-from tests.worlds import World
+from tests.support.servers import RunningServer
+from tests.support.worlds import World
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER CHECK (n < 1000))"
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.discovery import LEADER_READ
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
-from tests.plain_http import send_once
+from tests.support.plain_http import send_once
 
 SECONDS = 20.0
 TABLE, DRY_RUN, APPLY, INVALIDATE, READ = "table", "dry run", "apply", "invalidate", "read"

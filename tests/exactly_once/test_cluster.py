@@ -10,8 +10,8 @@ import pytest
 import pyrqlite
 from pyrqlite import OperationalError, OutcomeUnknownError, run_transaction
 from pyrqlite.connection import Connection
-from tests.rqlited import RqlitedNode, wait_until
-from tests.servers import ClusterFactory
+from tests.support.rqlited import RqlitedNode, wait_until
+from tests.support.servers import ClusterFactory
 
 CLIENTS, WRITES, KILLS = 3, 60, 2
 pytestmark = pytest.mark.slow

@@ -20,7 +20,7 @@ from pyrqlite._engine.control import rollback
 from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.connection import Connection
 from pyrqlite.node import Node
-from tests.properties import STEP
+from tests.support.properties import STEP
 
 # What others do for the driver is a part of a call as well.
 CODE = (

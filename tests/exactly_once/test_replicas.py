@@ -11,8 +11,8 @@ import pyrqlite
 from pyrqlite._database.idempotency_keys import IdempotencyKeys
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from tests.replicas.nodes import snapshot
-from tests.rqlited import RqlitedNode, wait_until
-from tests.servers import NodeFactory
+from tests.support.rqlited import RqlitedNode, wait_until
+from tests.support.servers import NodeFactory
 
 WRITES = (
     "INSERT INTO t (n) VALUES (5)",

@@ -32,8 +32,8 @@ from tests.exactly_once.proxy import (
     drop_request,
     forward,
 )
-from tests.plain_http import send_once
-from tests.servers import RunningServer
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer
 
 MONTH = 30 * 86400
 

@@ -14,8 +14,8 @@ from typing import Any
 
 from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError
 from pyrqlite.connection import Connection
-from tests.rqlited import wait_until
-from tests.worlds import SYNC, World
+from tests.support.rqlited import wait_until
+from tests.support.worlds import SYNC, World
 
 SCHEMA = (
     "DROP TABLE IF EXISTS written",

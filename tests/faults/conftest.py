@@ -13,7 +13,7 @@ import pytest
 from tests.faults.clients import SCHEMA, connecting
 from tests.faults.wires import Wire
 from tests.replicas.nodes import settle
-from tests.rqlited import RqlitedCluster, RqlitedNode, running_cluster
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster
 
 
 @pytest.fixture(scope="package")

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from types import TracebackType
 
-from tests.rqlited import RqlitedNode, wait_until
+from tests.support.rqlited import RqlitedNode, wait_until
 
 PIECE = 65536
 CAN_TELL_NODES_APART = Path("/proc/self/net/tcp").exists() and Path("/proc/self/fd").exists()

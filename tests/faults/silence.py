@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from tests.faults.wires import Wire
-from tests.rqlited import NodeOptions, RqlitedCluster, User, running_cluster
+from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster
 
 FAULTS = ("cut from the leader", "frozen leader", "frozen leader behind a proxy")
 USERS = (User("admin", "secret", ("all",)), User("no-status", "secret", ("query", "execute")))

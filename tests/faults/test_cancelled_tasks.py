@@ -18,7 +18,7 @@ from pyrqlite.node import Node
 from tests.faults.clients import SECONDS, Operation, Tally, check, connecting
 from tests.faults.conftest import hosts_of
 from tests.faults.test_leader import Fault, kill, step_down, stop
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 CLIENTS, BEFORE, BEHIND = 6, 4, 8

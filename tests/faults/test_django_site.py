@@ -17,7 +17,7 @@ import pytest
 import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
 from tests.docs.pages import Reader, reader, steps
-from tests.rqlited import wait_until
+from tests.support.rqlited import wait_until
 
 pytestmark = [
     pytest.mark.slow,

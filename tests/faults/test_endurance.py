@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.endurance import network
-from tests.haproxy import needs_haproxy
+from tests.support.haproxy import needs_haproxy
 
 ROOT = Path(__file__).parents[2]
 

@@ -12,8 +12,8 @@ import pytest
 from pyrqlite.connection import Connection
 from tests.faults.clients import Clients, Operation, Perform, check, connecting, transact, write
 from tests.faults.conftest import hosts_of
-from tests.rqlited import RqlitedCluster, RqlitedNode
-from tests.worlds import ASYNCIO, SYNC, World
+from tests.support.rqlited import RqlitedCluster, RqlitedNode
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 Fault = Callable[[RqlitedCluster, RqlitedNode], object]

@@ -14,8 +14,8 @@ from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._runner import run
 from pyrqlite.connection import Connection
 from tests.faults.clients import SCHEMA, Clients, check, connecting, write
-from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, free_port, wait_until
-from tests.servers import ClusterFactory
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, free_port, wait_until
+from tests.support.servers import ClusterFactory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

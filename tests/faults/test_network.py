@@ -15,7 +15,7 @@ from pyrqlite._database.database import forget_clusters
 from pyrqlite.connection import Connection
 from tests.faults.clients import Clients, check, connecting, write
 from tests.faults.conftest import Wired, hosts_of
-from tests.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
+from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -12,9 +12,9 @@ import pytest
 import pyrqlite
 from pyrqlite.connection import Connection
 from tests.faults.partitions import CAN_TELL_NODES_APART, Network
-from tests.haproxy import needs_haproxy, running_haproxy
-from tests.rqlited import NodeOptions, RqlitedNode, running_cluster, wait_until
-from tests.servers import ClusterFactory, NodeFactory
+from tests.support.haproxy import needs_haproxy, running_haproxy
+from tests.support.rqlited import NodeOptions, RqlitedNode, running_cluster, wait_until
+from tests.support.servers import ClusterFactory, NodeFactory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 Connect = Callable[..., Connection]

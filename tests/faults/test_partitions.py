@@ -16,8 +16,8 @@ from tests.faults.conftest import heal, hosts_of, wired_to
 from tests.faults.partitions import CAN_TELL_NODES_APART, Network
 from tests.faults.test_leader import TRANSACTIONS, WRITES, Work
 from tests.faults.test_reads import LEVELS, Watch
-from tests.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
-from tests.worlds import ASYNCIO, SYNC, World
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 pytestmark = [
     pytest.mark.cluster,

@@ -15,7 +15,7 @@ from pyrqlite.connection import Connection
 from tests.faults.clients import Clients, Operation, connecting, write
 from tests.faults.conftest import hosts_of
 from tests.faults.test_leader import kill, step_down, stop
-from tests.rqlited import RqlitedCluster, RqlitedNode
+from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 LEVELS = ("none", "weak", "linearizable", "strong")

@@ -11,8 +11,8 @@ import pytest
 from tests.faults.clients import SCHEMA, Clients, check, connecting, transact, write
 from tests.faults.conftest import hosts_of
 from tests.faults.silence import FAULTS, cluster_with_users, prepared
-from tests.rqlited import RqlitedCluster
-from tests.worlds import ASYNCIO, SYNC
+from tests.support.rqlited import RqlitedCluster
+from tests.support.worlds import ASYNCIO, SYNC
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.faults.clients import Clients, check, connecting, write
 from tests.faults.conftest import hosts_of
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 TRIALS = 2

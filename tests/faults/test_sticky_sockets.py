@@ -13,8 +13,8 @@ from tests.faults.partitions import CAN_TELL_NODES_APART, Network
 from tests.faults.silence import USERS
 from tests.faults.wires import Wire
 from tests.integration.conftest import Files, files  # noqa: F401
-from tests.rqlited import NodeOptions, User, free_port, running_cluster, wait_until
-from tests.worlds import ASYNCIO, SYNC, World
+from tests.support.rqlited import NodeOptions, User, free_port, running_cluster, wait_until
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 
 def test_a_handshake_that_is_cut(world: World, files: Files) -> None:  # noqa: F811

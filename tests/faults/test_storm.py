@@ -10,8 +10,8 @@ import pytest
 
 from tests.faults.clients import Clients, check, connecting, write
 from tests.faults.conftest import Wired, hosts_of
-from tests.rqlited import RqlitedCluster
-from tests.worlds import ASYNCIO, SYNC
+from tests.support.rqlited import RqlitedCluster
+from tests.support.worlds import ASYNCIO, SYNC
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

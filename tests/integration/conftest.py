@@ -13,8 +13,8 @@ import requests
 import trustme
 
 from pyrqlite import Connection
-from tests.rqlited import NodeOptions, TLSFiles
-from tests.worlds import SYNC, World
+from tests.support.rqlited import NodeOptions, TLSFiles
+from tests.support.worlds import SYNC, World
 
 
 class Connect(Protocol):

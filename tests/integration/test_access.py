@@ -20,8 +20,8 @@ from pyrqlite import (
     UnreachableError,
 )
 from tests.integration.conftest import Connect, Files, tls_options
-from tests.rqlited import NodeOptions, RqlitedNode, User, running_node
-from tests.servers import NodeFactory
+from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
+from tests.support.servers import NodeFactory
 
 PASSWORD = "s:e@c/r?e#t[ü]% +"
 PERMISSIONS = (

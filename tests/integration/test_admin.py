@@ -27,9 +27,9 @@ from pyrqlite import (
 )
 from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size
 from tests.integration.conftest import Connect
-from tests.rqlited import RqlitedCluster, RqlitedNode, wait_until
-from tests.servers import ClusterFactory, NodeFactory, RunningServer, fresh
-from tests.worlds import ASYNCIO, SYNC, World
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 MEGABYTE = 1_000_000
 

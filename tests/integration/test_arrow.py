@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from tests.servers import RunningServer
-from tests.worlds import World
+from tests.support.servers import RunningServer
+from tests.support.worlds import World
 
 
 @pytest.fixture(params=["pyarrow", "nanoarrow"])

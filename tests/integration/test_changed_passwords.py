@@ -16,8 +16,8 @@ import tests.django  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import AccessDeniedError, InterfaceError
 from tests.integration.conftest import Connect
-from tests.rqlited import NodeOptions, RqlitedNode, User, running_node
-from tests.worlds import World
+from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
+from tests.support.worlds import World
 
 ONE = sqlalchemy.text("SELECT 1")
 

@@ -16,8 +16,8 @@ import pytest
 
 from pyrqlite import dbapi2
 from tests.integration.version_2 import calls
-from tests.rqlited import RqlitedNode
-from tests.servers import RunningServer
+from tests.support.rqlited import RqlitedNode
+from tests.support.servers import RunningServer
 
 CALLS = Path(calls.__file__)
 RECORDED = json.loads(CALLS.with_name("recorded.json").read_text())

@@ -17,9 +17,9 @@ import pytest
 import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
 from tests.integration.conftest import Connect
-from tests.rqlited import NodeOptions, version_of, wait_until
-from tests.servers import ClusterFactory, NodeFactory, RunningServer, fresh
-from tests.worlds import World
+from tests.support.rqlited import NodeOptions, version_of, wait_until
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
+from tests.support.worlds import World
 
 SCHEMA = f"""
 PRAGMA user_version = 7;

@@ -12,8 +12,8 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite.admin._files import StatementsUpload
-from tests.rqlited import NodeOptions, running_node
-from tests.servers import RunningServer
+from tests.support.rqlited import NodeOptions, running_node
+from tests.support.servers import RunningServer
 
 Output = pytest.CaptureFixture[str]
 SHOP = """

@@ -11,8 +11,8 @@ import pytest
 import pyrqlite
 from pyrqlite import events
 from pyrqlite.events import Call
-from tests.servers import RunningServer
-from tests.worlds import World
+from tests.support.servers import RunningServer
+from tests.support.worlds import World
 
 
 @pytest.fixture

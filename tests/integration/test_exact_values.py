@@ -17,7 +17,7 @@ from pyrqlite import Connection, SerializationError
 from pyrqlite._protocol.capabilities import Capabilities
 from rqlite_embedded import EmbeddedServer
 from tests.integration.conftest import Connect
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 VALUES = [
     *("2026-01-02", "12:30", "x'6869'", "a\0b", "é\ufffd😀", '["1",512]', b"\xff", b"", None, 2, -(2**63)),

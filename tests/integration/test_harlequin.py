@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 pytest.importorskip("harlequin", reason="harlequin is not installed")
 from harlequin.exception import HarlequinConnectionError, HarlequinQueryError

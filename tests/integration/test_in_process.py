@@ -14,7 +14,7 @@ import pyrqlite
 from pyrqlite._transport.embedded import EmbeddedTransport
 from rqlite_embedded import EmbeddedServer
 from tests.integration.conftest import Connect
-from tests.worlds import ASYNCIO, SYNC, World
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 
 def test_memory_is_ones_own(connect: Connect) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from pyrqlite import Connection, DataError, OperationalError, ProgrammingError
 from tests.integration.conftest import Connect
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.slow
 

@@ -10,10 +10,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import verify
-from tests.haproxy import needs_haproxy, running_haproxy
 from tests.integration.conftest import Files, tls_options
-from tests.rqlited import NodeOptions, free_port, running_cluster
-from tests.servers import ClusterFactory
+from tests.support.haproxy import needs_haproxy, running_haproxy
+from tests.support.rqlited import NodeOptions, free_port, running_cluster
+from tests.support.servers import ClusterFactory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, needs_haproxy]
 

@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 import pyrqlite
 from pyrqlite import events
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 INSERT = "INSERT INTO log VALUES (?)"
 Install = Callable[[logging.Handler], None]

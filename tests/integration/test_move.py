@@ -20,8 +20,8 @@ from pyrqlite.admin._files import FileUpload
 from pyrqlite.local_cluster import LocalCluster
 from pyrqlite.node import Node
 from tests.integration.conftest import Connect
-from tests.rqlited import wait_until
-from tests.servers import RunningServer
+from tests.support.rqlited import wait_until
+from tests.support.servers import RunningServer
 
 Output = pytest.CaptureFixture[str]
 SHOP = """

@@ -18,8 +18,8 @@ from pyrqlite._transport.io import AnswerLost, Request, Response
 from pyrqlite._transport.threads import Urllib3Transport
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
-from tests.rqlited import NodeOptions, User
-from tests.servers import ClusterFactory
+from tests.support.rqlited import NodeOptions, User
+from tests.support.servers import ClusterFactory
 
 URL = "http://db.test:4001"
 INSERT = "INSERT INTO sale(n) VALUES (?)"

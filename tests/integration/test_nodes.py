@@ -16,9 +16,9 @@ from pyrqlite import (
     UnreachableError,
 )
 from tests.integration.conftest import Connect, Files, tls_options
-from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
-from tests.servers import ClusterFactory, NodeFactory, fresh
-from tests.worlds import ASYNCIO, SYNC, World
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.support.servers import ClusterFactory, NodeFactory, fresh
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 
 class TestSilence:

@@ -31,7 +31,7 @@ from pyrqlite import aio, dbapi2, sqlite3
 from pyrqlite.admin import verify
 from pyrqlite.harlequin import RqliteAdapter
 from rqlite_embedded import EmbeddedServer, Options
-from tests.rqlited import User, write_users
+from tests.support.rqlited import User, write_users
 
 SECRET = "s3cret"
 FORMS = (SECRET, *(base64.b64encode(f"{user}:{SECRET}".encode()).decode() for user in ("app", "x")))

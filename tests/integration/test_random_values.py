@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, NotSupportedError
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 TABLES = """
 CREATE TABLE account (tenant, name TEXT, token, PRIMARY KEY (tenant, name));

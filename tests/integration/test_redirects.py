@@ -14,8 +14,8 @@ import requests
 
 import pyrqlite
 from tests.integration.conftest import Connect
-from tests.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
-from tests.worlds import ASYNCIO, SYNC
+from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
+from tests.support.worlds import ASYNCIO, SYNC
 
 pytestmark = pytest.mark.cluster
 LOGIN: dict[str, Any] = {"user": "app", "password": "secret"}

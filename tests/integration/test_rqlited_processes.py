@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.plain_http import send_once
-from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, TLSFiles, User
-from tests.servers import ClusterFactory, NodeFactory, RunningServer, fresh
+from tests.support.plain_http import send_once
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, TLSFiles, User
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
 
 
 def execute(node: RqlitedNode, sql: str) -> object:

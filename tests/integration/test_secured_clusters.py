@@ -21,7 +21,7 @@ from pyrqlite import (
 )
 from pyrqlite.admin import verify
 from tests.integration.conftest import Connect, Files, tls_options
-from tests.rqlited import (
+from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     RqlitedNode,

@@ -19,7 +19,7 @@ import pytest
 
 import pyrqlite
 from tests.embedded.processes import free_port, wait_until
-from tests.plain_http import send_once
+from tests.support.plain_http import send_once
 
 # Writes 0, 1, 2 ... and prints each number after it was acknowledged.
 WRITER = """

@@ -24,10 +24,10 @@ from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.counts.meter import measure
 from tests.faults.wires import Wire
 from tests.integration.conftest import Files
-from tests.plain_http import send_once
-from tests.rqlited import User, free_port, write_users
-from tests.servers import RunningServer
-from tests.worlds import SYNC, World
+from tests.support.plain_http import send_once
+from tests.support.rqlited import User, free_port, write_users
+from tests.support.servers import RunningServer
+from tests.support.worlds import SYNC, World
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)"
 READ = "SELECT id, v FROM t WHERE id = 1"

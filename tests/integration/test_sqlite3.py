@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import NotSupportedError, sqlite3
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 
 @pytest.fixture

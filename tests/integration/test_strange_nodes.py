@@ -25,7 +25,7 @@ from pyrqlite.node import Node
 from pyrqlite.options import Options as DriverOptions
 from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.conftest import Connect
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 OK = json.dumps({"results": [{"rows_affected": 1}]}).encode()
 Answer = tuple[int, dict[str, str], bytes]

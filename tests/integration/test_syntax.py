@@ -15,7 +15,7 @@ import pytest
 import pyrqlite.sqlite3
 from pyrqlite import NotSupportedError, ProgrammingError
 from tests.integration.conftest import Connect
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 both_modes = pytest.mark.parametrize(
     "begin", ["SELECT 1", "BEGIN"], ids=["autocommit", "transaction"]

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.unit.sql.test_template import Interpolation, name, t
 
 

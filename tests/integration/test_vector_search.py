@@ -15,7 +15,7 @@ import pyrqlite
 from pyrqlite.admin._verify import verify
 from rqlite_embedded import EmbeddedServer, Options
 from tests.docs.examples import blocks, run
-from tests.rqlited import NodeOptions, running_cluster
+from tests.support.rqlited import NodeOptions, running_cluster
 
 sqlite_vec = pytest.importorskip("sqlite_vec")
 LIBRARY = str(next(Path(sqlite_vec.__file__).parent.glob("vec0.*")))

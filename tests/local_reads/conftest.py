@@ -9,11 +9,11 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._database.local import file_freshness, node_file
 from pyrqlite._database.local import read as local_read
-from tests.fake_clock import FakeClock
-from tests.rqlited import RqlitedNode
-from tests.servers import fresh
+from tests.support.fake_clock import FakeClock
+from tests.support.rqlited import RqlitedNode
+from tests.support.servers import fresh
+from tests.support.worlds import World
 from tests.transactions.clients import Connect, connecting
-from tests.worlds import World
 
 TABLES = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, size REAL, data, day DATE, flag BOOLEAN);

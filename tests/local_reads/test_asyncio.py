@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from pyrqlite import aio
-from tests.rqlited import RqlitedNode
+from tests.support.rqlited import RqlitedNode
 
 
 def test_a_loop_of_reads_can_be_cancelled(rqlited_node: RqlitedNode, path: str) -> None:

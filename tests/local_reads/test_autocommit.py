@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 import pyrqlite
 from pyrqlite import InterfaceError
 from pyrqlite._database.local import file_freshness, node_file
-from tests.rqlited import RqlitedNode, wait_until
+from tests.support.rqlited import RqlitedNode, wait_until
 from tests.transactions.clients import Connect, counting, query
 
 BY_KEY = "SELECT id, name, size, data, day, flag FROM t WHERE id = ?"

@@ -13,9 +13,9 @@ from pyrqlite import Connection, OperationalError, OutcomeUnknownError
 from pyrqlite._database.local import file_freshness
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
-from tests.rqlited import RqlitedNode
+from tests.support.rqlited import RqlitedNode
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
-from tests.worlds import one_world
 
 world = one_world
 READ = "SELECT name FROM t WHERE id = 1"

@@ -8,9 +8,9 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from pyrqlite._database.local import node_file
-from tests.rqlited import RqlitedNode
+from tests.support.rqlited import RqlitedNode
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect
-from tests.worlds import one_world
 
 world = one_world
 

@@ -19,8 +19,8 @@ import pytest
 import pyrqlite
 from tests.local_reads.worker import ACCOUNTS, SCHEMA
 from tests.replicas.nodes import snapshot
-from tests.rqlited import RqlitedCluster, RqlitedError, RqlitedNode
-from tests.servers import ClusterFactory
+from tests.support.rqlited import RqlitedCluster, RqlitedError, RqlitedNode
+from tests.support.servers import ClusterFactory
 
 pytestmark = pytest.mark.slow
 

@@ -14,10 +14,10 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError, aio
 from pyrqlite._watch import WatchedQuery, _poller_of
-from tests.rqlited import RqlitedNode
-from tests.servers import NodeFactory
+from tests.support.rqlited import RqlitedNode
+from tests.support.servers import NodeFactory
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting
-from tests.worlds import one_world
 
 world = one_world
 QUERY = "SELECT id, name FROM t WHERE id < ? ORDER BY id"

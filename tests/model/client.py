@@ -7,7 +7,7 @@ from typing import Any
 
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import Mode, Outcome, Program, Step, rows_as_text
-from tests.worlds import ASYNCIO, SYNC
+from tests.support.worlds import ASYNCIO, SYNC
 
 OPTIONS: dict[Mode, dict[str, Any]] = {
     "serializable": {},

@@ -12,13 +12,13 @@ from unittest import mock
 
 import pyrqlite
 from pyrqlite._database.database import forget_clusters
-from tests.fake_clock import FakeClock
 from tests.model.client import Client
 from tests.model.model import Model
 from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
 from tests.model.program import Difference, Outcome, Program, Step
-from tests.plain_http import send_once
-from tests.rqlited import wait_until
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import send_once
+from tests.support.rqlited import wait_until
 
 
 def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:

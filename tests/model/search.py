@@ -22,7 +22,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.model.oracle import first_state
 from tests.model.program import Difference, Program
 from tests.model.run import check
-from tests.rqlited import NodeOptions, running_cluster
+from tests.support.rqlited import NodeOptions, running_cluster
 
 T = TypeVar("T")
 

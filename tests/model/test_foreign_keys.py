@@ -9,7 +9,7 @@ import pytest
 
 from tests.model.program import Program, Step
 from tests.model.search import Checker
-from tests.properties import SCALE
+from tests.support.properties import SCALE
 
 pytestmark = pytest.mark.parametrize(
     "checker", ["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True

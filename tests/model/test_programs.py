@@ -13,7 +13,7 @@ import pytest
 from tests.model.histories import random_program, small_programs
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker, refuses_too_much
-from tests.properties import SCALE
+from tests.support.properties import SCALE
 
 
 def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> None:

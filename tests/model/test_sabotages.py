@@ -12,7 +12,7 @@ from pyrqlite import SerializationError
 from tests.model.histories import random_program
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker
-from tests.properties import SCALE
+from tests.support.properties import SCALE
 
 
 class Sabotage(NamedTuple):

@@ -22,8 +22,8 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from tests.docs.pages import reader, steps
-from tests.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
-from tests.servers import ClusterFactory
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.support.servers import ClusterFactory
 
 PAGE = Path(__file__).parents[2] / "docs" / "programs.md"
 SCENARIOS = Path(__file__).parent / "scenarios"  # what the programs run

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from pyrqlite.sqlite3 import redirect
-from tests.rqlited import NodeOptions, running_cluster
-from tests.servers import fresh
+from tests.support.rqlited import NodeOptions, running_cluster
+from tests.support.servers import fresh
 
 aiosqlite = pytest.importorskip("aiosqlite")
 smoke = pytest.importorskip("aiosqlite.tests.smoke")

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.programs.conftest import SCENARIOS, Comparison, Site
-from tests.rqlited import free_port, wait_until
-from tests.servers import ClusterFactory
+from tests.support.rqlited import free_port, wait_until
+from tests.support.servers import ClusterFactory
 
 pytestmark = [
     pytest.mark.cluster,

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.programs.conftest import PATIENCE, SCENARIOS, Comparison, Site
-from tests.rqlited import free_port
+from tests.support.rqlited import free_port
 
 pytest.importorskip("datasette")
 pytestmark = pytest.mark.cluster

@@ -8,7 +8,7 @@ import pytest
 
 import pyrqlite
 from tests.programs.conftest import PATIENCE, Program
-from tests.rqlited import wait_until
+from tests.support.rqlited import wait_until
 
 # If the whole module were skipped, pytest would fail for lack of tests, and `make programs` with it.
 IS_OLD = sys.version_info < (3, 12)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.programs.conftest import SCENARIOS, Comparison, Site
-from tests.servers import ClusterFactory
+from tests.support.servers import ClusterFactory
 
 pytest.importorskip("homeassistant")
 pytestmark = pytest.mark.cluster

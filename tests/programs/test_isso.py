@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.programs.conftest import PATIENCE, Comparison, Site
-from tests.rqlited import free_port, wait_until
+from tests.support.rqlited import free_port, wait_until
 
 pytest.importorskip("isso")
 pytestmark = pytest.mark.cluster

@@ -10,7 +10,7 @@ import pytest
 import pyrqlite
 from tests.docs.pages import steps
 from tests.programs.conftest import PAGE, PATIENCE, Program
-from tests.rqlited import free_port
+from tests.support.rqlited import free_port
 
 pytest.importorskip("mlflow")
 PROGRAM = "MLflow"

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.replicas.nodes import PER_NODE, settle
-from tests.rqlited import RqlitedCluster, running_cluster
-from tests.servers import fresh
+from tests.support.rqlited import RqlitedCluster, running_cluster
+from tests.support.servers import fresh
 
 
 @pytest.fixture(scope="session")

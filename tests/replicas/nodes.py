@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from tests.rqlited import RqlitedCluster, RqlitedError, RqlitedNode, wait_until
+from tests.support.rqlited import RqlitedCluster, RqlitedError, RqlitedNode, wait_until
 
 OPTIMIZER, VACUUMER = 1, 2  # what the nodes of these numbers do at each of their snapshots
 PER_NODE = {

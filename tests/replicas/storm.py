@@ -22,7 +22,7 @@ from pyrqlite import (
     ProgrammingError,
 )
 from tests.replicas.nodes import execute
-from tests.rqlited import RqlitedCluster, RqlitedError
+from tests.support.rqlited import RqlitedCluster, RqlitedError
 
 ACCOUNTS = 40
 START = 100

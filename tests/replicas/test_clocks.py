@@ -11,7 +11,7 @@ import pyrqlite
 from pyrqlite import Connection
 from tests.replicas.nodes import differing_tables, execute, settle
 from tests.replicas.workload import DONE, Body, connected, run
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 

@@ -16,7 +16,7 @@ import pytest
 from pyrqlite import Connection
 from tests.replicas.nodes import differing_tables, execute, settle
 from tests.replicas.workload import DONE, connected, held
-from tests.rqlited import RqlitedCluster, RqlitedNode, wait_until
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
 pytestmark = pytest.mark.cluster
 

@@ -18,7 +18,7 @@ from tests.replicas.nodes import (
     settle,
 )
 from tests.replicas.workload import DONE, Body, connected, run
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 

@@ -14,7 +14,7 @@ import pyrqlite
 from pyrqlite import Connection
 from tests.replicas.nodes import execute, replay, rows, settle, snapshot
 from tests.replicas.workload import DONE, connected, held
-from tests.rqlited import RqlitedCluster, RqlitedNode
+from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [
     pytest.mark.cluster,

@@ -11,7 +11,7 @@ from pyrqlite import Connection
 from pyrqlite.admin import verify
 from tests.replicas.nodes import differing_tables, execute, replay, rows, settle
 from tests.replicas.workload import connected
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 

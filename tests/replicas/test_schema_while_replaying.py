@@ -7,8 +7,8 @@ import contextlib
 
 import pyrqlite
 from tests.replicas.nodes import contents, execute, replay, settle
-from tests.rqlited import RqlitedCluster, RqlitedNode, wait_until
-from tests.servers import NodeFactory
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
+from tests.support.servers import NodeFactory
 
 # One entry of the log that takes its time whenever it is executed.
 SLOW = (

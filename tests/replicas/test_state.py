@@ -21,7 +21,7 @@ from tests.replicas.nodes import (
     snapshot,
 )
 from tests.replicas.workload import DONE, Body, connected, run
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 

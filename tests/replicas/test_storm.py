@@ -11,7 +11,7 @@ import pytest
 from pyrqlite.admin import verify
 from tests.replicas.nodes import contents, differing_tables, replay, rows, settle
 from tests.replicas.storm import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, Storm
-from tests.rqlited import (
+from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     RqlitedNode,

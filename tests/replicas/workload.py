@@ -10,7 +10,7 @@ from typing import Any
 import pyrqlite
 from pyrqlite import Connection, SerializationError
 from tests.replicas.nodes import replay, rows, settle
-from tests.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster
 
 Body = Callable[[Connection], Any]
 DONE = "CREATE TABLE done(id INTEGER PRIMARY KEY)"

@@ -8,9 +8,9 @@ import warnings
 import pytest
 
 from pyrqlite import DeterminismWarning
-from tests.known_syntax import require_known_syntax
 from tests.sqlalchemy_suite import known
 from tests.sqlalchemy_suite.server import running_server
+from tests.support.known_syntax import require_known_syntax
 
 _servers = contextlib.ExitStack()
 

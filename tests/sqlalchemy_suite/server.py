@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pyrqlite.local_cluster import find_rqlited
-from tests.rqlited import running_node
+from tests.support.rqlited import running_node
 
 
 @contextlib.contextmanager

@@ -18,7 +18,7 @@ from pyrqlite._transaction.steps import Write
 from pyrqlite._transport import Transport
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
-from tests.worlds import SYNC, World, replace_transport
+from tests.support.worlds import SYNC, World, replace_transport
 
 Connect = Callable[..., Connection]
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
-from tests.fake_clock import FakeClock
-from tests.servers import RunningServer
+from tests.support.fake_clock import FakeClock
+from tests.support.servers import RunningServer
+from tests.support.worlds import World
 from tests.transactions.clients import Connect, connecting
 from tests.transactions.waiting import Clock
-from tests.worlds import World
 
 TABLES = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT);

@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite.types import Value
-from tests.fake_clock import FakeClock
+from tests.support.fake_clock import FakeClock
 from tests.transactions.clients import Connect, counting, query
 
 TABLES = """

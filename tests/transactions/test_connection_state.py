@@ -17,8 +17,8 @@ from pyrqlite import (
 )
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
+from tests.support.worlds import SYNC, World, replace_transport
 from tests.transactions.clients import Connect, Counting, counting, query
-from tests.worlds import SYNC, World, replace_transport
 
 SCHEMA = """
     CREATE TABLE user (id INTEGER PRIMARY KEY, name UNIQUE, n CHECK (n < 9));

@@ -14,8 +14,8 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

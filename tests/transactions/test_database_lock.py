@@ -13,11 +13,11 @@ from pyrqlite._database.session import send_repeatable
 from pyrqlite._database.versions import GATE
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
 from pyrqlite._transport.io import Request
-from tests.plain_http import send_once
-from tests.servers import RunningServer
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
-from tests.worlds import one_world
 
 world = one_world
 ADD = "UPDATE t SET a = a + 50 WHERE id = 1"

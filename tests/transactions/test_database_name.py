@@ -10,7 +10,7 @@ import pytest
 from sqlalchemy import create_engine, exc, inspect
 
 from pyrqlite import Connection, ProgrammingError
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
 
 INSERT = "INSERT INTO plain VALUES (1, 1)"

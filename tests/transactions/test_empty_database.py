@@ -9,8 +9,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import SerializationError
-from tests.plain_http import send_once
-from tests.servers import RunningServer
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, query
 
 COUNT = "SELECT count(*) FROM sqlite_master"

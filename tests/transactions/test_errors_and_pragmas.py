@@ -8,11 +8,11 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, DatabaseError, SerializationError
-from tests.fake_clock import FakeClock
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import counting, query
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, DatabaseError
-from tests.worlds import one_world
+from tests.support.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -8,9 +8,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, SerializationError
-from tests.fake_clock import FakeClock
-from tests.rqlited import NodeOptions
-from tests.servers import ClusterFactory, fresh
+from tests.support.fake_clock import FakeClock
+from tests.support.rqlited import NodeOptions
+from tests.support.servers import ClusterFactory, fresh
 from tests.transactions.clients import query
 
 CLIENTS = 8

@@ -18,7 +18,7 @@ import pytest
 import pyrqlite
 from pyrqlite._transaction.commit import Commit
 from pyrqlite._transaction.log import Log
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 
 class TimeLimitError(Exception):

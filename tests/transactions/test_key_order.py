@@ -10,7 +10,7 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
 
 ADD = "INSERT INTO outbox (n) VALUES (?)"

@@ -14,8 +14,8 @@ import pyrqlite
 from pyrqlite import Connection, IntegrityError, OperationalError
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect
 from tests.transactions.waiting import Clock, keep
 

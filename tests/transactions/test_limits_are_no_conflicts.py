@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from tests.fake_clock import FakeClock
+from tests.support.fake_clock import FakeClock
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
-from tests.worlds import one_world
 
 world = one_world
 

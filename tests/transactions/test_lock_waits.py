@@ -14,8 +14,8 @@ from pyrqlite._database.lock_queue import LocalQueue
 from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._transport.io import Request, Sleep
-from tests.plain_http import send_once
-from tests.servers import RunningServer
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting
 
 

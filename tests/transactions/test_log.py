@@ -10,9 +10,9 @@ from pyrqlite import Connection, IntegrityError, OperationalError, Serialization
 from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import SavepointStep, Step, Write
 from pyrqlite._transaction.transaction import Status, Transaction
+from tests.support.worlds import one_world
 from tests.transactions.clients import query
-from tests.unit.transaction.random_sql import Database
-from tests.worlds import one_world
+from tests.unit.plan.random_sql import Database
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -20,11 +20,11 @@ from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, Response, SendAll, SendResult
 from pyrqlite.node import Node, node_from_url
-from tests.rqlited import wait_until
-from tests.servers import RunningServer
+from tests.support.rqlited import wait_until
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
-from tests.worlds import one_world
 
 INSERT = "INSERT INTO t(a) VALUES (1)"
 world = one_world

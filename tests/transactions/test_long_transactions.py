@@ -18,10 +18,10 @@ from pyrqlite._protocol.messages import Result
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.fetch import unpack_covers
 from pyrqlite._transaction.workspace import Workspace
-from tests.rqlited import NodeOptions, running_node
-from tests.servers import RunningServer, fresh
+from tests.support.rqlited import NodeOptions, running_node
+from tests.support.servers import RunningServer, fresh
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, Counting, counting, query
-from tests.worlds import one_world
 
 world = one_world
 

@@ -11,7 +11,7 @@ from sqlalchemy import create_engine
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError, OperationalError, SerializationError
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.transactions.clients import query
 
 MAINTENANCE = [

@@ -13,10 +13,10 @@ from pyrqlite._database import locks
 from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
 from pyrqlite._transport.io import Flow, Request, Response, Sleep
-from tests.fake_clock import FakeClock
+from tests.support.fake_clock import FakeClock
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, query
 from tests.transactions.waiting import Clock, keep
-from tests.worlds import one_world
 
 INSERT = "INSERT INTO t(a) VALUES (1)"
 TICKETS = f"SELECT * FROM {QUEUE}"

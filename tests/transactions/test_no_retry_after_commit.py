@@ -8,8 +8,8 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Attempts, Connection, IntegrityError, SerializationError
+from tests.support.worlds import World
 from tests.transactions.clients import Connect, as_another_client, query
-from tests.worlds import World
 
 INSERT = "INSERT INTO plain VALUES (1, 1)"
 

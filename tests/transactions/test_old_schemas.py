@@ -13,10 +13,10 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.io import Request
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
-from tests.worlds import one_world
 
 world = one_world
 

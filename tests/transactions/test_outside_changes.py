@@ -14,12 +14,12 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
 from pyrqlite._plan.definitions import fingerprint
-from tests.fake_clock import FakeClock
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, query
 from tests.unit.local_node import LocalNode
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -10,8 +10,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import IntegrityError
-from tests.extensions import build_extension
-from tests.rqlited import NodeOptions, running_node
+from tests.support.extensions import build_extension
+from tests.support.rqlited import NodeOptions, running_node
 from tests.transactions.clients import Connect, connecting, counting, query
 
 pytestmark = pytest.mark.rqlited

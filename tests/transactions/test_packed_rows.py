@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from rqlite_embedded import EmbeddedServer, Options
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 ITEMS = "CREATE TABLE t (id PRIMARY KEY, n); INSERT INTO t VALUES ('a', 1), ('b', 2)"
 UPSERT = "INSERT INTO t VALUES (?, 7) ON CONFLICT DO UPDATE SET"

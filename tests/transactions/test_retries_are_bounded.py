@@ -12,8 +12,8 @@ from pyrqlite import Connection, DatabaseError, OperationalError
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.row_keys import KEY_TAKEN
 from pyrqlite._transport.io import Request
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
-from tests.worlds import one_world
 
 world = one_world
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, DeterminismWarning, ProgrammingError, SerializationError
-from tests.servers import RunningServer, fresh
+from tests.support.servers import RunningServer, fresh
+from tests.support.worlds import one_world
 from tests.transactions.clients import counting, query
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

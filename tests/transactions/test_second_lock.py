@@ -8,9 +8,9 @@ from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._database import tickets
 from pyrqlite._database.session import send_repeatable
 from pyrqlite._plan.driver_tables import QUEUE
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
-from tests.worlds import one_world
 
 world = one_world
 ROW = "SELECT a FROM t WHERE id = {} FOR UPDATE"

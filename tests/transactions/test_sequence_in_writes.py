@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 
 LAST = "(SELECT seq FROM sqlite_sequence WHERE name = 'parent')"
 

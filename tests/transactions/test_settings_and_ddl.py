@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import counting, query
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection
+from tests.support.worlds import one_world
 from tests.transactions.clients import Connect
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

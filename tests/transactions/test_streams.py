@@ -18,10 +18,10 @@ from pyrqlite._transport import Transport
 from pyrqlite._transport.io import AnswerLost, Request, Response
 from pyrqlite.node import Node
 from tests.counts.meter import measure
-from tests.servers import ClusterFactory
+from tests.support.servers import ClusterFactory
+from tests.support.worlds import ASYNCIO, SYNC, replace_transport
 from tests.transactions.clients import Connect
 from tests.transactions.conftest import TABLES
-from tests.worlds import ASYNCIO, SYNC, replace_transport
 
 DATA = """
 WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40)

@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.servers import Server
+from tests.support.servers import Server
 
 # Without statistics SQLite reads the index of `state`; with them the other, which has the reverse order.
 JOBS = """

@@ -9,11 +9,11 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._database import tracking
-from tests.fake_clock import FakeClock
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
 from tests.transactions.clients import query
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

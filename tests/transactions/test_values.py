@@ -9,8 +9,8 @@ import pytest
 
 import pyrqlite.types
 from pyrqlite import Connection, SerializationError
+from tests.support.worlds import one_world
 from tests.transactions.clients import query
-from tests.worlds import one_world
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -18,7 +18,7 @@ from pyrqlite import (
     SerializationError,
 )
 from pyrqlite._transaction.log import Log
-from tests.servers import RunningServer
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, query
 
 SCHEMA = [

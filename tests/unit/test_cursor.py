@@ -12,9 +12,9 @@ import pyrqlite
 from pyrqlite import Connection, Cursor, InterfaceError, ProgrammingError
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
+from tests.support.worlds import SYNC, World, replace_transport
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import attempts
-from tests.worlds import SYNC, World, replace_transport
 
 
 class LocalTransport:

@@ -22,8 +22,8 @@ from tests.faults.endurance.checks import check_books, check_memory, check_pages
 from tests.faults.endurance.clients import Page, visiting
 from tests.faults.endurance.deployment import MACHINES, NODES, SITES, Deployment
 from tests.faults.endurance.faults import FAULTS, Fault
-from tests.haproxy import HAPROXY
-from tests.rqlited import RqlitedError, wait_until
+from tests.support.haproxy import HAPROXY
+from tests.support.rqlited import RqlitedError, wait_until
 
 
 def suffer(

@@ -17,8 +17,8 @@ import pyrqlite
 from pyrqlite.local_cluster import find_rqlited
 from tests.faults.endurance import network
 from tests.faults.endurance.network import HUB
-from tests.haproxy import HAPROXY, configuration
-from tests.rqlited import wait_until
+from tests.support.haproxy import HAPROXY, configuration
+from tests.support.rqlited import wait_until
 
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 PORT = 4001

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.verify.nodes import execute, rows
-from tests.rqlited import RqlitedCluster, running_cluster
+from tests.support.rqlited import RqlitedCluster, running_cluster
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from typing import Any
 
 import apsw
 
-from tests.rqlited import RqlitedNode
+from tests.support.rqlited import RqlitedNode
 
 
 def execute(node: RqlitedNode, *statements: Any) -> list[dict[str, Any]]:

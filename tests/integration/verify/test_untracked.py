@@ -10,8 +10,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
-from tests.plain_http import PlainClient
-from tests.servers import RunningServer
+from tests.support.plain_http import PlainClient
+from tests.support.servers import RunningServer
 
 TABLES = """
 CREATE TABLE T (id INTEGER PRIMARY KEY AUTOINCREMENT, a);

@@ -23,7 +23,7 @@ from tests.integration.verify.nodes import (
     rows,
     snapshot,
 )
-from tests.rqlited import (
+from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     RqlitedNode,

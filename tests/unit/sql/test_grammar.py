@@ -19,8 +19,8 @@ from pyrqlite import Error
 from pyrqlite._sql import tree
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse_once, split
-from tests.known_syntax import has_syntax_error
-from tests.properties import SCALE
+from tests.support.known_syntax import has_syntax_error
+from tests.support.properties import SCALE
 from tests.unit.sql.random_sql import joined, mutated, words_of
 
 COUNT = round(1000 * SCALE)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite.errors import ProgrammingError
-from tests.properties import examples
+from tests.support.properties import examples
 from tests.unit.sql.sqlite_oracle import query_details
 
 DATABASE = apsw.Connection(":memory:")

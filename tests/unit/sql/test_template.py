@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 import pyrqlite
 from pyrqlite import ProgrammingError
 from pyrqlite._sql.template import bind_template
-from tests.worlds import World
+from tests.support.worlds import World
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pyrqlite._sql.identifiers import quote_name, quote_text, words
 from pyrqlite._sql.tokens import Token, TokenKind, significant, tokenize, unquote
-from tests.properties import examples
+from tests.support.properties import examples
 from tests.unit.sql.sqlite_oracle import module_arguments
 
 TEXTS = st.text(st.characters(exclude_characters="\0", codec="utf-8"), max_size=30)

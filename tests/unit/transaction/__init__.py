@@ -1,1 +1,1 @@
-"""Transactions without a server: the log, its guards, savepoints, the words of transaction control."""
+"""Transactions without a server: the log and the read set."""

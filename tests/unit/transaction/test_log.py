@@ -20,8 +20,8 @@ from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import Step, Write
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
-from tests.properties import examples
-from tests.unit.transaction.random_sql import Database
+from tests.support.properties import examples
+from tests.unit.plan.random_sql import Database
 
 SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
 

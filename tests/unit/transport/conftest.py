@@ -17,7 +17,7 @@ from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.requests_session import RequestsTransport
 from pyrqlite._transport.threads import Urllib3Transport
-from tests.worlds import Carried
+from tests.support.worlds import Carried
 
 MakeTransport = Callable[..., Transport]
 

@@ -1,0 +1,1 @@
+"""The same requests to the embedded server and to a real rqlited."""

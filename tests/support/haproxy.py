@@ -1,0 +1,52 @@
+"""A real HAProxy with the configuration of the guide on load balancers."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.docs.pages import steps
+from tests.support.rqlited import RqlitedNode, free_port, wait_until
+
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "load-balancers.md"
+HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
+needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not installed")
+
+
+def configuration(address: str, nodes: Sequence[str], ca: Path | None = None) -> str:
+    """Return the guide's file for other addresses (host:port); with its changes for TLS if there is a `ca`."""
+    [text] = [step.text for step in steps(GUIDE) if step.language == "cfg"]
+    for number, own in zip((10, 1, 2, 3), (address, *nodes), strict=True):
+        text = text.replace(f"10.0.0.{number}:4001", own)
+    if ca is not None:
+        text = text.replace("mode http", "mode tcp")
+        text = text.replace("default-server", f"default-server check-ssl ca-file {ca}")
+    return text
+
+
+@contextmanager
+def running_haproxy(
+    nodes: Sequence[RqlitedNode], directory: Path, port: int | None = None
+) -> Iterator[str]:
+    """Give the URL of a load balancer for three nodes."""
+    port, tls, file = port or free_port(), nodes[0].options.tls, directory / "haproxy.cfg"
+    addresses = [node.http_address for node in nodes]
+    file.write_text(configuration(f"127.0.0.1:{port}", addresses, tls.ca if tls else None))
+
+    def listens() -> bool:
+        assert process.poll() is None, "haproxy has refused its configuration"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with subprocess.Popen([str(HAPROXY), "-db", "-f", file]) as process:
+        try:
+            wait_until(listens, what="haproxy listens")
+            yield f"{'https' if tls else 'http'}://127.0.0.1:{port}"
+        finally:
+            process.kill()

@@ -1,0 +1,170 @@
+"""Results that depend on more than their statements name."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pyrqlite import Connection, NotSupportedError, SerializationError
+from pyrqlite._database.prepare import prepare
+from tests.support.fake_clock import FakeClock
+from tests.support.worlds import one_world
+from tests.transactions.clients import query
+
+world = one_world  # nothing here depends on how requests are carried
+pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
+
+NEW = "CREATE TABLE IF NOT EXISTS new (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)"
+NAMED = "CREATE TABLE named (name TEXT PRIMARY KEY, n)"
+# What is there, what the transaction runs, and what another client runs before the commit.
+CASES = {
+    "own index": (
+        "",
+        ["CREATE INDEX by_a ON t(a)", "SELECT * FROM t WHERE a = 1"],
+        ["INSERT INTO t VALUES (1, 1, '')"],
+    ),
+    "renamed table": (
+        "",
+        ["ALTER TABLE main.t RENAME TO new", "SELECT * FROM new"],
+        ["INSERT INTO t VALUES (1, 1, '')"],
+    ),
+    "renamed column": (
+        "",
+        ["ALTER TABLE u RENAME name TO title", "SELECT * FROM u WHERE title = 'a'"],
+        ["INSERT INTO u VALUES (1, 'a', 1)"],
+    ),
+    "table that both create": (
+        "",
+        [NEW, "INSERT INTO new (a) VALUES (1)"],
+        [NEW, "INSERT INTO new (a) VALUES (2)"],
+    ),
+    "new trigger": (
+        "INSERT INTO t VALUES (1, 1, '')",
+        ["UPDATE t SET a = 2"],
+        ["CREATE TRIGGER g BEFORE UPDATE ON t BEGIN SELECT RAISE(IGNORE); END"],
+    ),
+    "rowid of an own row": (
+        NAMED,
+        ["INSERT INTO named VALUES ('a', 1)", "SELECT rowid FROM named WHERE name = 'a'"],
+        ["INSERT INTO named VALUES ('b', 1)"],
+    ),
+    "stored rowid of an own row": (
+        NAMED,
+        [
+            "INSERT INTO named VALUES ('a', 1)",
+            "UPDATE named SET n = oid WHERE name = 'a' RETURNING n",
+        ],
+        ["INSERT INTO named VALUES ('b', 1)"],
+    ),
+    "full text of a view": (
+        "CREATE VIEW v AS SELECT * FROM t; CREATE VIRTUAL TABLE f USING fts5(b, content=v, content_rowid=id)",
+        ["SELECT b FROM f"],
+        ["INSERT INTO t VALUES (1, 1, 'a')"],
+    ),
+    "undone index": (
+        "INSERT INTO plain VALUES (1, 1)",
+        ["SAVEPOINT s", "CREATE UNIQUE INDEX by_x ON plain(x)", "ROLLBACK TO s"],
+        ["INSERT INTO plain VALUES (1, 1)"],
+    ),
+    "undone insert": (
+        "INSERT INTO plain VALUES (1, 1)",
+        ["SAVEPOINT s", "INSERT INTO plain VALUES (1, 1)", "ROLLBACK TO s"],
+        ["CREATE UNIQUE INDEX by_x ON plain(x)"],
+    ),
+}
+
+
+@pytest.fixture(autouse=True)
+def only_versions(fake_clock: FakeClock) -> None:
+    """Else commits repeat old reads, whatever the version table says."""
+    fake_clock.be_fast()
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_change_is_a_conflict(one: Connection, other: Connection, case: str) -> None:
+    script, own, others = CASES[case]
+    other.executescript(script)
+    for sql in own:
+        one.execute(sql)
+    one.execute("INSERT INTO k VALUES ('done', 1)")
+    for sql in others:
+        other.execute(sql)
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize("more", [0, 200])
+@pytest.mark.parametrize("key", ["NULL", ":key"])
+def test_keys_that_sqlite_makes_for_many_rows(
+    one: Connection, other: Connection, key: str, more: int
+) -> None:
+    with one.pipeline():
+        rows = [{"key": None, "name": str(name)} for name in ("a", "b", *range(more))]
+        one.executemany(f"INSERT INTO u (id, name) VALUES ({key}, :name)", rows)
+    assert query(one, "SELECT id FROM u WHERE name = 'b'") == [(2,)]
+    other.execute("INSERT INTO u (name) VALUES ('c')")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize("rows", ["* FROM t", "1, 1, 1 FROM (SELECT 1 AS a) JOIN t USING (a)"])
+def test_rows_that_are_copied_to_a_new_table(one: Connection, other: Connection, rows: str) -> None:
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute(NEW)
+    assert one.execute(f"INSERT INTO new SELECT {rows}").rowcount == 1
+    assert one.execute("INSERT INTO new (a) VALUES (2)").lastrowid == 2
+
+
+def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> None:
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute(NEW)
+    one.execute("CREATE TABLE start (n)")
+    one.execute(
+        "CREATE TRIGGER g AFTER INSERT ON start BEGIN "
+        "INSERT INTO new SELECT 1, 1, 1 FROM (SELECT 1 AS a) JOIN t USING (a); END"
+    )
+    one.execute("INSERT INTO start VALUES (1)")
+    assert one.execute("DELETE FROM new").rowcount == 1
+
+
+def test_an_undone_insert_among_too_many_steps_to_keep(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite._transaction.log._MOST_READ_ONLY_STEPS", 1)
+    one.execute("SAVEPOINT s")
+    one.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute("ROLLBACK TO s")
+    one.execute("INSERT INTO plain VALUES ('the key was free', 1)")
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_write_whose_schema_another_thread_replaces(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By its old schema the write would not note the value for the new index."""
+
+    def interrupted(*arguments: Any) -> Any:
+        monkeypatch.setattr("pyrqlite._database.write.prepare", prepare)
+        one.execute("CREATE INDEX by_a ON t(a)")
+        one.commit()
+        assert query(one, "SELECT * FROM t WHERE a = 1") == []
+        return prepare(*arguments)
+
+    monkeypatch.setattr("pyrqlite._database.write.prepare", interrupted)
+    other.execute("INSERT INTO t VALUES (1, 1, '')")
+    one.execute("INSERT INTO k VALUES ('done', 1)")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize("call", ["last_insert_rowid()", "changes()"])
+def test_the_counts_of_a_pipeline_are_not_known(one: Connection, call: str) -> None:
+    with one.pipeline():
+        one.execute("INSERT INTO t (a) VALUES (1)")
+        with pytest.raises(NotSupportedError, match="not known"):
+            one.execute(f"INSERT INTO plain VALUES ({call}, 1)")
+    one.execute("INSERT INTO u VALUES (1, 'a', 1)")
+    assert query(one, f"SELECT {call}") == [(1,)]

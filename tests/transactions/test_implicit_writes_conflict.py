@@ -1,0 +1,87 @@
+"""Changes that the names of a write do not tell: open transactions have to notice them all the same."""
+
+from __future__ import annotations
+
+import io
+import json
+
+import pytest
+
+from pyrqlite import Connection, SerializationError
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer, empty_database, fresh
+from tests.support.worlds import one_world
+from tests.transactions.clients import query
+
+world = one_world  # nothing here depends on how requests are carried
+
+
+@pytest.fixture(autouse=True)
+def commits_rely_on_notes(fake_clock: FakeClock) -> None:
+    """Else they repeat reads that are older than that."""
+    fake_clock.be_fast()
+
+
+def plainly(url: str, *statements: str) -> None:
+    """Write as another program does, which knows nothing of the driver's tables."""
+    response = send_once(url, "POST", "/db/execute", json.dumps(statements).encode())
+    assert "error" not in response.body.decode()
+
+
+def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> None:
+    other.execute("INSERT INTO t VALUES (1, 10, '')")
+    query(other, "SELECT * FROM t")
+    schema = one.session.database.schema_cache
+    known = schema.schema, schema.time
+    other.execute("CREATE TABLE another (a)")
+    [(found,)] = query(one, "SELECT a FROM t")
+    schema.put(*known)  # as it is in a process that has not heard of the new table
+    other.execute("UPDATE t SET a = a - 3", queue=True, wait=True)
+    one.execute("UPDATE t SET a = ?", (found + 1,))
+    with pytest.raises(SerializationError):
+        one.commit()
+    assert query(other, "SELECT a FROM t") == [(7,)]
+
+
+def test_first_write_to_a_database_is_queued(server: RunningServer, one: Connection) -> None:
+    fresh(server.url)
+    plainly(server.url, "CREATE TABLE made (a)")
+    one.session.database.expire_schema()
+    one.autocommit = True
+    one.execute("INSERT INTO made VALUES (1)", queue=True, wait=True)
+    assert one.last_write() > 0
+
+
+@pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
+def test_vacuum_gives_rows_another_rowid(one: Connection, other: Connection) -> None:
+    other.execute("INSERT INTO plain VALUES ('gone', 0), ('ann', 0), ('bob', 0)")
+    other.execute("DELETE FROM plain WHERE x = 'gone'")
+    [(rowid,)] = query(one, "SELECT rowid FROM plain WHERE x = 'ann'")
+    one.execute("UPDATE plain SET y = 1 WHERE rowid = ?", (rowid,))
+    other.execute("VACUUM")
+    with pytest.raises(SerializationError):
+        one.commit()
+    assert query(other, "SELECT * FROM plain") == [("ann", 0), ("bob", 0)]
+
+
+def test_database_is_loaded_from_a_file(other: Connection) -> None:
+    """It has none of the driver's tables."""
+    token = other.last_write()
+    other.admin.load(io.BytesIO(empty_database()))
+    assert other.last_write() > token
+
+
+def test_another_program_replaces_the_database(
+    server: RunningServer, one: Connection, other: Connection
+) -> None:
+    """With it the times of all changes are gone."""
+    other.execute("INSERT INTO t VALUES (1, 10, '')")
+    [(found,)] = query(one, "SELECT a FROM t")
+    one.execute("UPDATE t SET a = ?", (found + 1,))
+    fresh(server.url)
+    plainly(server.url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)")
+    plainly(server.url, "INSERT INTO t VALUES (1, 7, '')")
+    with pytest.raises(SerializationError):
+        one.commit()
+    assert query(other, "SELECT a FROM t") == [(7,)]

@@ -1,0 +1,315 @@
+"""What the program was told is compared: before the next result is shown, and at the commit."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from unittest import mock
+
+import pytest
+
+from pyrqlite import Connection, IntegrityError, SerializationError
+from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
+from pyrqlite._transaction.fetched_covers import FetchedCovers
+from pyrqlite._transaction.log import Log
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer
+from tests.support.worlds import one_world
+from tests.transactions.clients import Connect, counting, query
+
+world = one_world  # nothing here depends on how requests are carried
+pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
+
+BALANCE = "SELECT n FROM account WHERE id = ?"
+WITHDRAW = "UPDATE account SET n = n - 20 WHERE id = ?"
+TRANSFER = "UPDATE account SET n = n + iif(id = 1, -30, 30) WHERE id IN (1, 2)"
+
+
+@pytest.fixture(autouse=True)
+def _accounts(other: Connection, fake_clock: FakeClock) -> None:
+    fake_clock.be_fast()
+    other.executescript("""
+        CREATE TABLE account (id INTEGER PRIMARY KEY, n INTEGER CHECK (n >= 0), note);
+        CREATE VIEW poorest AS SELECT id FROM account ORDER BY n, id
+    """)
+    other.executemany("INSERT INTO account VALUES (?, 50, '')", [(key,) for key in range(1, 100)])
+
+
+@pytest.mark.parametrize(
+    "sql", ["SELECT n FROM account WHERE id = 1", "SELECT max(n) FROM account"]
+)
+def test_read_committed_gives_no_number_twice(connect: Connect, sql: str) -> None:
+    clients = [connect(isolation_level="READ COMMITTED") for _ in range(2)]
+    for client in clients:
+        client.execute("UPDATE account SET n = n + 1 WHERE id = 1")
+        assert query(client, sql) == [(51,)]
+    clients[0].commit()
+    with pytest.raises(SerializationError):
+        clients[1].commit()
+
+
+def test_read_committed_lets_other_rows_change(connect: Connect, other: Connection) -> None:
+    client = connect(isolation_level="READ COMMITTED")
+    client.execute("UPDATE account SET n = 0 WHERE id = 9")
+    query(client, "SELECT * FROM poorest")
+    other.execute(TRANSFER)
+    client.commit()
+    assert query(other, BALANCE, 9) == [(0,)]
+
+
+@pytest.mark.parametrize("source", ["poorest", "(SELECT id FROM account ORDER BY n)"])
+def test_an_inner_order_is_compared(one: Connection, other: Connection, source: str) -> None:
+    query(one, f"SELECT id FROM {source}")
+    one.execute("INSERT INTO plain VALUES (1, 2)")
+    other.execute(TRANSFER)
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_check_as_a_table_sees_own_writes(one: Connection, other: Connection) -> None:
+    other.execute("CREATE TABLE child (p REFERENCES account DEFERRABLE INITIALLY DEFERRED)")
+    one.execute("INSERT INTO child VALUES (0)")
+    assert query(one, "SELECT count(*) FROM pragma_foreign_key_check") == [(1,)]
+    one.execute("DELETE FROM child")
+    one.commit()
+
+
+@pytest.mark.parametrize("amount", [1, 60], ids=["count", "error"])
+def test_an_old_dry_run_on_an_untracked_table_is_repeated(
+    one: Connection, server: RunningServer, fake_clock: FakeClock, amount: int
+) -> None:
+    fake_clock.be_slow()
+    with suppress(IntegrityError):
+        one.execute("UPDATE account SET n = n - ? WHERE id = 1 AND n > 0", (amount,))
+    one.execute("INSERT INTO plain VALUES (1, 2)")
+    write = ["UPDATE account SET n = ?", 0 if amount == 1 else 70]
+    send_once(server.url, "POST", "/db/execute", json.dumps([write]).encode())
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT * FROM ages",
+        "SELECT * FROM poorest ORDER BY random()",
+        "SELECT * FROM account",
+        "DELETE FROM account WHERE id = 1 RETURNING *",
+        "SELECT * FROM pragma_query_only, pragma_page_count",
+    ],
+)
+@pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
+def test_clocks_and_random_numbers_are_no_conflict(
+    one: Connection, other: Connection, fake_clock: FakeClock, sql: str
+) -> None:
+    fake_clock.be_slow()
+    other.executescript("""
+        CREATE VIEW ages AS SELECT julianday('now') - n FROM account;
+        CREATE TRIGGER touch AFTER UPDATE OF n ON account
+        BEGIN UPDATE account SET note = julianday('now') WHERE id = new.id; END
+    """)
+    one.execute(TRANSFER)
+    query(one, sql)
+    query(one, "SELECT * FROM poorest")
+    one.commit()
+    assert query(other, BALANCE, 2) == [(80,)]
+
+
+@pytest.mark.parametrize("reads", [1, 50])
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT n FROM account WHERE id = 2",
+        "UPDATE account SET note = 1 WHERE id = 2 RETURNING n",
+        "DELETE FROM account WHERE id = 2 AND n = 80",
+        "SELECT json(iif(n = 80, '{', '1')) FROM account WHERE id = 2",
+    ],
+)
+def test_half_a_transfer_is_never_shown(
+    one: Connection, other: Connection, sql: str, reads: int
+) -> None:
+    one.execute("BEGIN")
+    for key in (1, *range(3, reads)):
+        query(one, BALANCE, key)
+    other.execute(TRANSFER)
+    with pytest.raises(SerializationError):
+        one.execute(sql)
+
+
+def test_reads_that_began_by_themselves_do_not_fail(one: Connection, other: Connection) -> None:
+    query(one, BALANCE, 1)
+    other.execute(TRANSFER)
+    assert query(one, BALANCE, 2) == [(80,)]
+
+
+def test_a_read_validates_in_its_own_small_request(one: Connection, other: Connection) -> None:
+    one.execute("BEGIN")
+    query(one, BALANCE, 1)
+    other.execute("UPDATE account SET note = 'not read' WHERE id = 1")
+    query(one, BALANCE, 2)
+    sent = counting(one)
+    for key in range(10, 90):
+        other.execute("UPDATE account SET n = n + 1 WHERE id = 99")
+        query(one, BALANCE, key)
+    one.commit()
+    # The clients share a transport, which also asks for the nodes after a second.
+    requests = [each for each in sent.requests if each.path.startswith("/db/")]
+    assert [each.path for each in requests] == ["/db/execute", "/db/query"] * 80
+    assert len({len(request.body or b"") for request in requests[135::2]}) == 1
+
+
+@pytest.mark.usefixtures("without_sandbox")
+def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
+    query(one, BALANCE, 9)
+    for key in range(1, 6):
+        one.execute("UPDATE account SET n = n + 1 WHERE id = ?", (key,))
+        one.execute("SAVEPOINT s")
+        one.execute("UPDATE account SET n = n * 2 WHERE id = ?", (key,))
+        assert query(one, BALANCE, key) == [(102,)]
+        with one.pipeline():
+            one.execute("UPDATE account SET n = -1")
+        one.execute("ROLLBACK TO s")
+    other.execute("UPDATE account SET note = 'not read'")
+    sent = counting(one)
+    one.commit()
+    assert sent.paths == ["/db/execute", "/db/query", "/db/request", "/db/execute"]
+
+
+@pytest.mark.usefixtures("without_sandbox")
+@pytest.mark.parametrize(
+    ("sql", "replays"),
+    [
+        ("SELECT * FROM t LEFT JOIN u ON u.id = t.a WHERE EXISTS (SELECT 1 FROM k) LIMIT 3", 0),
+        ("INSERT INTO u (name) VALUES ('a') ON CONFLICT (name) DO UPDATE SET n = 1 RETURNING *", 0),
+        ("CREATE INDEX by_n ON account (n)", 0),
+        ("SELECT * FROM poorest", 1),
+        ("SELECT rowid FROM plain", 1),
+        ("SELECT * FROM t JOIN u USING (id)", 1),
+        ("DELETE FROM account WHERE id = (SELECT id FROM account LIMIT 1)", 1),
+    ],
+)
+def test_only_what_is_not_ordinary_is_replayed(one: Connection, sql: str, replays: int) -> None:
+    one.execute("INSERT INTO u (name) VALUES ('makes the table of keys')")
+    one.commit()
+    one.execute("INSERT INTO t (id) VALUES (1)")
+    one.execute(sql)
+    sent = counting(one)
+    one.commit()
+    assert sent.paths == ["/db/request"] * replays + ["/db/execute"]
+
+
+def test_the_replay_finds_a_fault_of_the_analysis(
+    one: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one.execute(TRANSFER)
+    monkeypatch.setattr(Log, "has_changed", lambda *_: False)
+    query(one, "SELECT * FROM poorest")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_a_rowid_that_was_asked_for_is_replayed(one: Connection, other: Connection) -> None:
+    one.execute("INSERT INTO plain VALUES (1, 2)")
+    assert (
+        query(one, "SELECT last_insert_rowid()") == query(one, "SELECT rowid FROM plain") == [(1,)]
+    )
+    one.commit()
+    assert query(other, "SELECT * FROM plain") == [(1, 2)]
+
+
+def test_a_block_after_a_read_shows_one_state(one: Connection, other: Connection) -> None:
+    query(one, BALANCE, 9)
+    with suppress(SerializationError), one.transaction():
+        query(one, BALANCE, 1)
+        other.execute(TRANSFER)
+        pytest.fail(f"it has seen {query(one, BALANCE, 2)}")
+
+
+def test_a_key_that_was_taken_is_not_free_in_a_dry_run(one: Connection, other: Connection) -> None:
+    other.execute("CREATE TABLE tag (name TEXT PRIMARY KEY)")
+    other.execute("INSERT INTO tag VALUES ('a')")
+    one.execute("BEGIN")
+    with pytest.raises(IntegrityError):
+        one.execute("INSERT INTO tag VALUES ('a')")
+    other.execute("CREATE TABLE new (x)")  # the workspace has an old schema now
+    other.execute("DELETE FROM tag")
+    with pytest.raises(SerializationError):
+        one.execute("INSERT INTO tag VALUES ('a')")
+
+
+def test_a_migration_is_replayed_once(one: Connection) -> None:
+    for number in range(10):
+        one.execute(f"CREATE TABLE new{number} (id INTEGER PRIMARY KEY, n)")
+        one.execute(f"INSERT INTO new{number} VALUES (0, 0)")
+        one.execute(f"INSERT INTO new{number} SELECT id, n FROM account")
+        query(one, f"PRAGMA table_info(new{number})")
+    sent = counting(one)
+    one.commit()
+    assert sent.paths == ["/db/request", "/db/execute"]
+
+
+def test_read_committed_remembers_a_number_from_an_undone_savepoint(connect: Connect) -> None:
+    clients = [connect(isolation_level="READ COMMITTED") for _ in range(2)]
+    for client in clients:
+        client.execute("UPDATE account SET n = n + 1 WHERE id = 1")
+        client.execute("SAVEPOINT attempt")
+        assert query(client, BALANCE, 1) == [(51,)]
+        client.execute("ROLLBACK TO attempt")
+    clients[0].commit()
+    with pytest.raises(SerializationError):
+        clients[1].commit()
+
+
+@pytest.mark.parametrize("columns", ["name", "name TEXT PRIMARY KEY"])
+def test_read_committed_gives_no_rowid_twice(
+    columns: str, connect: Connect, other: Connection
+) -> None:
+    other.execute(f"CREATE TABLE tag ({columns})")
+    client = connect(isolation_level="READ COMMITTED")
+    client.execute("INSERT INTO tag VALUES ('mine')")
+    assert query(client, "SELECT rowid FROM tag WHERE name = 'mine'") == [(1,)]
+    other.execute("INSERT INTO tag VALUES ('theirs')")
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+def test_a_slow_increment_is_not_run_again(
+    one: Connection, other: Connection, fake_clock: FakeClock
+) -> None:
+    fake_clock.be_slow()
+    one.execute(WITHDRAW, (1,))
+    other.execute(WITHDRAW, (1,))
+    with mock.patch.object(TransactionSandbox, "run", side_effect=AssertionError):
+        one.commit()
+    assert query(other, BALANCE, 1) == [(10,)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["DELETE FROM account", "UPDATE account SET note = -id", "UPDATE account SET n = 30"],
+    ids=["row", "unique value", "check"],
+)
+def test_a_slow_increment_notices_other_programs(
+    one: Connection,
+    other: Connection,
+    server: RunningServer,
+    fake_clock: FakeClock,
+    change: str,
+) -> None:
+    fake_clock.be_slow()
+    other.executescript("UPDATE account SET note = id; CREATE UNIQUE INDEX notes ON account (note)")
+    one.execute(WITHDRAW, (1,))
+    assert one.execute("UPDATE account SET n = n - 20 WHERE note = 1").rowcount == 1
+    send_once(server.url, "POST", "/db/execute", json.dumps([change]).encode())
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
+    one.execute(WITHDRAW, (1,))
+    other.execute(WITHDRAW, (1,))
+    with mock.patch.object(FetchedCovers, "refetch", side_effect=AssertionError):
+        one.execute(WITHDRAW, (2,))
+    assert query(one, BALANCE, 1) == [(10,)]
+    one.commit()

@@ -1,0 +1,93 @@
+"""Where a transaction spares the server a statement or a request, its results are the same."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, IntegrityError, ProgrammingError, SerializationError
+from pyrqlite._protocol.messages import dumps
+from tests.support.worlds import one_world
+from tests.transactions.clients import query
+
+world = one_world  # nothing here depends on how requests are carried
+
+BILLS = """
+CREATE TABLE bill (shop INTEGER, id INTEGER, PRIMARY KEY (shop, id));
+CREATE TABLE line (
+    shop INTEGER, bill INTEGER, id INTEGER, PRIMARY KEY (shop, bill, id), FOREIGN KEY (shop, bill) REFERENCES bill
+);
+"""
+
+
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The bodies of all requests with statements."""
+    bodies: list[bytes] = []
+
+    def record(items: object) -> bytes:
+        bodies.append(dumps(items))
+        return bodies[-1]
+
+    monkeypatch.setattr("pyrqlite._database.session.dumps", record)
+    return bodies
+
+
+@pytest.mark.parametrize("text", ["short", "\ufffd", "long" * 3000], ids=len)
+def test_a_part_of_a_row_is_as_outside_of_a_transaction(
+    one: Connection, other: Connection, sent: list[bytes], text: str
+) -> None:
+    other.executemany("INSERT INTO t VALUES (?, ?, ?)", [(1, 0.1 + 0.2, text), (2, b"\0", text)])
+    for sql in [
+        "SELECT a AS x, id, a FROM t WHERE id = ?",
+        "SELECT b FROM t WHERE id IN (?) LIMIT 21",
+        "SELECT a FROM t WHERE id = ? AND b = 'other'",
+        "SELECT a FROM t WHERE id = ? LIMIT 1 OFFSET 1",
+    ]:
+        for key in (1, "2", 3, None, 2):
+            expected = other.execute(sql, (key,))
+            sent.clear()
+            found = one.execute(sql, (key,))
+            assert (found.description, found.fetchall()) == (
+                expected.description,
+                expected.fetchall(),
+            )
+        assert len(sent) == 1 or text == "\ufffd"
+
+
+def test_a_part_of_a_row_is_asked_for_once(
+    one: Connection, other: Connection, sent: list[bytes]
+) -> None:
+    other.execute("INSERT INTO t VALUES (4711, 5, 'x')")
+    assert query(one, "SELECT a FROM t WHERE id = ?", 4711) == [(5,)]
+    assert sent[-1].count(b",4711]") == 1
+    other.execute("ALTER TABLE t DROP COLUMN a")
+    with pytest.raises(ProgrammingError, match="no such column"):
+        query(one, "SELECT a FROM t WHERE id = ?", 4711)
+
+
+def test_the_children_of_a_new_parent_need_one_fetch(
+    one: Connection, other: Connection, sent: list[bytes]
+) -> None:
+    other.executescript(BILLS)
+    one.execute("INSERT INTO bill VALUES (1, 7)")
+    sent.clear()
+    for number in range(10):
+        one.execute("INSERT INTO line VALUES (1, 7, ?)", (number,))
+    assert len(sent) == 1
+    with pytest.raises(IntegrityError):
+        one.execute("INSERT INTO line VALUES (1, 7, 3)")
+    other.execute("INSERT INTO bill VALUES (1, 7)")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.parametrize("count", [3, 2500])
+def test_a_new_parent_may_have_children(one: Connection, other: Connection, count: int) -> None:
+    other.executescript(BILLS)  # this server does not enforce foreign keys
+    other.executemany("INSERT INTO line VALUES (1, 7, ?)", [(n,) for n in range(count)])
+    one.execute("INSERT INTO bill VALUES (1, 7)")
+    one.execute("INSERT INTO line VALUES (1, 7, -1)")
+    with pytest.raises(IntegrityError):
+        one.execute("INSERT INTO line VALUES (1, 7, 2)")
+    one.commit()
+    assert query(other, "SELECT count(*) FROM line") == [(count + 1,)]

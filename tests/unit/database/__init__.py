@@ -1,0 +1,1 @@
+"""Reads, writes and versions outside of transactions."""

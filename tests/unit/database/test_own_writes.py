@@ -1,0 +1,73 @@
+"""What a read at the default level sends after a write of its process."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pyrqlite._database import own_writes, versions
+from pyrqlite._database.session import send_query, send_repeatable
+from pyrqlite._engine.session import EngineSession
+from tests.unit.canned_writes import without_outside_changes  # noqa: F401
+from tests.unit.nodes import Nodes, Reply, failed_request, no_leader, results, session
+
+pytestmark = pytest.mark.usefixtures("fake_clock")
+
+PLAIN, CHECKED, LINEARIZABLE = ("weak", 1), ("weak", 2), ("linearizable", 2)
+
+
+def by(server: str, clock: int | None = None) -> Reply:
+    times = [] if clock is None else [{"values": [[clock]]}]
+    return replace(results(*times, {"values": [["row"]]}), headers={"x-rqlite-served-by": server})
+
+
+def write(writer: EngineSession) -> EngineSession:
+    Nodes(by("one")).play(send_repeatable(writer, [versions.check_and_note((), {}, 100)]))
+    return writer
+
+
+def read(reader: EngineSession, *replies: Reply) -> list[tuple[object, int]]:
+    """Return the level and the number of statements of each request."""
+    nodes = Nodes(*replies)
+    [result] = nodes.play(send_query(reader, ["SELECT 'row'"])).results
+    assert result.values == [["row"]]
+    return [(sent.request.parameters["level"], len(sent.statements)) for sent in nodes.sent]
+
+
+def test_the_usual_read_sends_nothing_more() -> None:
+    assert read(session(), by("one")) == [PLAIN]
+    assert read(write(session()), by("one")) == [PLAIN]
+
+
+def test_another_server_is_confirmed_once() -> None:
+    own = write(session())
+    assert read(own, by("two"), by("two", 100)) == [PLAIN, LINEARIZABLE]
+    assert read(own, by("two")) == [PLAIN]
+    assert read(own, by("one"), by("two", 100)) == [PLAIN, LINEARIZABLE]
+
+
+def test_write_by_another_address() -> None:
+    own = write(session())
+    write(session(host="b"))
+    assert read(own, by("one", 100)) == [LINEARIZABLE]
+    assert read(own, by("one")) == [PLAIN]
+
+
+def test_same_server_after_an_election() -> None:
+    assert read(write(session()), no_leader(), by("one"), by("one", 100))[-1] == LINEARIZABLE
+
+
+def test_clock_that_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_writes, "_RESTART_SECONDS", 0)
+    own = write(session())
+    assert read(own, by("one", 100)) == [CHECKED]
+    assert read(own, by("one", 99), by("one", 99)) == [CHECKED, LINEARIZABLE]
+    assert read(own, by("one", 99)) == [CHECKED], "it was a restore"
+
+
+def test_leader_that_needs_long_to_apply_its_log() -> None:
+    own = session()
+    own.database.note_write(None)
+    late = failed_request("index 9: timeout waiting for fsm")
+    assert read(own, late, by("one", 100)) == [LINEARIZABLE, ("strong", 2)]

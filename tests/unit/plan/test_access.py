@@ -1,0 +1,297 @@
+"""The names of what statements read and write, against what SQLite really reads and writes."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pyrqlite._plan import access, cover_regions, regions
+from pyrqlite._plan.access import DEFINITION, UNKNOWN, Access
+from pyrqlite._plan.cover_regions import MOST_KEYS
+from pyrqlite._plan.plan import access_of
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
+from pyrqlite._sql.statement import parse
+from pyrqlite.types import Value
+from tests.support.properties import examples
+from tests.unit.plan.random_sql import Database, RandomSql, Sql
+
+SHOP = Database(
+    "CREATE TABLE orders(id INTEGER PRIMARY KEY, customer INT REFERENCES customers, note TEXT DEFAULT 'n')",
+    "CREATE TABLE customers(id INTEGER PRIMARY KEY, email TEXT UNIQUE, name)",
+    "CREATE VIEW all_orders AS SELECT * FROM orders",
+    "CREATE TABLE pairs(a INT, b INT, PRIMARY KEY (a, b))",
+    "CREATE TABLE files(id UUID PRIMARY KEY, size INT)",
+).schema
+AT_X = f"customers.email:{bucket('x')}"
+
+
+@pytest.mark.parametrize(
+    ("sql", "values", "reads", "writes"),
+    [
+        ("SELECT * FROM orders", (), {"orders*"}, set()),
+        ("SELECT * FROM all_orders WHERE id = 3", (), {"orders*"}, set()),
+        ("SELECT * FROM orders WHERE id = ?", (3,), {"orders!", "orders:3"}, set()),
+        ("SELECT * FROM orders o WHERE note > '' AND ? = o.id", (1027,), {"orders!", "orders:3"}, set()),
+        ("SELECT * FROM orders WHERE id IN (3, ?) LIMIT 1", (4,), {"orders!", "orders:3", "orders:4"}, set()),
+        ("SELECT * FROM orders WHERE id = 3 OR note = ''", (), {"orders*"}, set()),
+        ("SELECT * FROM orders WHERE customer = 7", (),
+         {"orders!", "orders.customer!", "orders.customer:7"}, set()),
+        ("SELECT * FROM customers WHERE email = 'X '", (), {"customers!", "customers.email!", AT_X}, set()),
+        ("INSERT INTO customers VALUES (1, 'x', 2)", (), set(), {"customers*", "customers:1", AT_X}),
+        ("INSERT INTO customers VALUES (1, NULL, 2)", (), set(), {"customers*", "customers:1"}),
+        ("INSERT INTO orders(note) VALUES ('a')", (), {"orders*"}, {"orders*"}),
+        ("INSERT OR IGNORE INTO orders(id) VALUES (1)", (), {"orders*"}, {"orders*", "orders!"}),
+        ("UPDATE customers SET name = name + 1 WHERE id = 5", (), {"customers!", "customers:5"},
+         {"customers*", "customers:5"}),
+        ("UPDATE customers SET email = ? WHERE id = 5", ("x",), {"customers!", "customers:5"},
+         {"customers*", "customers:5", "customers-any", AT_X}),
+        ("UPDATE customers SET email = name WHERE id = 5", (), {"customers!", "customers:5"},
+         {"customers*", "customers:5", "customers-any", "customers.email!"}),
+        ("UPDATE customers SET id = 6 WHERE id = 5", (), {"customers*"},
+         {"customers*", "customers!", "customers-!"}),
+        ("DELETE FROM orders WHERE id = 5 RETURNING *", (), {"orders!", "orders:5"},
+         {"orders*", "orders:5", "orders-5", "orders-any"}),
+        ("SELECT * FROM pairs WHERE a = 1", (), {"pairs!", "pairs.a!", "pairs.a:1"}, set()),
+        ("SELECT * FROM pairs WHERE b IN (2, 3) AND a = 1", (), {"pairs!", "pairs:635", "pairs:636"}, set()),
+        ("SELECT * FROM pairs WHERE b = 2", (), {"pairs*"}, set()),
+        ("SELECT * FROM files WHERE id = ?", ("12e4-56",), {"files!", f"files:{bucket('12e4-56')}"}, set()),
+        ("SELECT * FROM files WHERE id = ?", (b"a",), {"files!", f"files:{bucket(b'a')}"}, set()),
+        ("SELECT * FROM files WHERE id = ?", ("12e4",), {"files*"}, set()),
+        ("INSERT INTO pairs VALUES (1, 2)", (), set(), {"pairs*", "pairs:635", "pairs.a:1"}),
+        ("DELETE FROM orders WHERE customer = 5", (), {"orders*"}, {"orders*", "orders!", "orders-!"}),
+        ("CREATE TABLE t(a)", (), {SCHEMA}, {EVERYTHING, SCHEMA}),
+        ("CREATE TABLE t AS SELECT 1", (), {ANYTHING}, {EVERYTHING, SCHEMA}),
+        ("SELECT * FROM nowhere", (), {ANYTHING}, {EVERYTHING}),
+    ],
+)  # fmt: skip
+def test_names(sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]) -> None:
+    found = access_of(parse(sql), [values], SHOP)
+    assert found.read_set == reads
+    assert found.write_set == writes
+
+
+def test_without_a_schema_nothing_is_known() -> None:
+    assert access_of(parse("SELECT 1"), [()], None) is UNKNOWN
+    assert access_of(parse("DROP TABLE t"), [()], None) is DEFINITION
+
+
+def test_rows_after_a_column_are_read_by_their_keys() -> None:
+    found = access_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
+    keys = 'SELECT "orders"."id" FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
+    assert found.keys == [keys, 7]
+    assert found.with_keys([[1], [1026]]) == {
+        "orders!",
+        "orders.customer!",
+        "orders.customer:7",
+        "orders:1",
+        "orders:2",
+    }
+    assert found.with_keys([[key] for key in range(MOST_KEYS + 1)]) == {"orders*"}
+    assert found.with_keys([[1], [2.5]]) == {"orders*"}
+
+
+@pytest.mark.parametrize(
+    ("source", "reads"),
+    [
+        ('"c" INNER JOIN "p" ON ("c"."p" = "p"."id") WHERE "c"."id" = 5 LIMIT 21', "c! p! c:5 p:1"),
+        ("p LEFT OUTER JOIN c AS c_1 ON p.id = c_1.p WHERE p.id = 1", "c! p! p:1 c.p! c.p:1 c:5 c:6"),
+        ("c JOIN p ON p.id = c.p JOIN c T3 ON T3.p = p.id WHERE c.id = 5", "c! p! p:1 c.p! c.p:1 c:5 c:6"),
+        ("c JOIN p ON p.id = c.p WHERE c.p = 9", "c! p! c.p! c.p:9 c:7 p:9"),
+        ("c LEFT JOIN p ON p.id = c.p WHERE c.id = 8", "c! p! c:8"),
+        ("c, p WHERE p.id = c.p AND c.id = 5", "c! p! c:5 p:1"),
+        ("c LEFT JOIN p ON p.id = c.p AND c.id = 5", "c* p*"),
+        ("c JOIN p ON p.id = c.p WHERE p.id = 1", "c* p*"),
+        ("c JOIN p ON p.id = c.p WHERE oid = 5", "c* p*"),
+        ("c JOIN p ON p.oid = c.p WHERE c.id = 5", "c* p*"),
+        ("c RIGHT JOIN p ON p.id = c.p WHERE c.id = 5", "c* p*"),
+    ],
+)  # fmt: skip
+def test_joins(source: str, reads: str) -> None:
+    database = Database(
+        "CREATE TABLE p(id INTEGER PRIMARY KEY, oid INT)",
+        "CREATE TABLE c(id INTEGER PRIMARY KEY, p BIGINT REFERENCES p)",
+        "INSERT INTO p VALUES (1, 1)",
+        "INSERT INTO c VALUES (5, 1), (6, 1), (7, 9), (8, NULL)",
+    )
+    assert read_names(database, Sql(f"SELECT * FROM {source}")) == {*reads.split()}
+
+
+def test_errors_depend_on_whole_tables() -> None:
+    assert access_of(parse("DELETE FROM orders WHERE id = 5"), [()], SHOP).wide == {"orders*"}
+    assert UNKNOWN.wide == {ANYTHING}
+
+
+def test_many_rows_have_the_names_of_each() -> None:
+    statement = parse("INSERT INTO orders VALUES (?, ?, ?)")
+    found = access_of(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
+    assert found.read_set == frozenset()
+    assert found.write_set == {"orders*", "orders:1", "orders:2", "orders.customer:7"}
+    found = access_of(statement, [(None, 7, "a")] * 2, SHOP)
+    assert found.write_set == {"orders*", "orders!", "orders.customer:7"}
+    found = access_of(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
+    assert found.write_set == {"orders*", "orders!"}
+    found = access_of(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
+    assert found.read_set == {"orders!", "orders:1", "orders:2"}
+
+
+# Against SQLite
+
+
+def read_names(database: Database, sql: Sql) -> frozenset[str]:
+    """The names of all that a statement reads now."""
+    found = access_of(parse(sql.text), [sql.values], database.schema)
+    if found.keys is None:
+        return found.read_set
+    return found.with_keys(database.ask(found.keys))
+
+
+def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
+    """Whenever a write changes what a read shows, their names must meet. How often that was so."""
+    seen = [(read, read_names(database, read), database.show(read)) for read in reads]
+    changes = 0
+    for write in writes:
+        found = access_of(parse(write.text), [write.values], database.schema)
+        with database.rolled_back():
+            done = database.show(write)
+            if done.error is not None:
+                continue
+            written = found.write_set
+            if found.inserted is not None:
+                assert done.key is not None
+                written |= {Region(f"{found.inserted}:{done.key & 1023}")}
+            for read, names_read, before in seen:
+                if database.show(read) != before:
+                    changes += 1
+                    # Whatever has a name is checked for changes of everything too.
+                    met = names_read and not written.isdisjoint(names_read | {EVERYTHING})
+                    assert met or ANYTHING in names_read, (read, names_read, write, written)
+    return changes
+
+
+def check_random(seed: int) -> bool:
+    """Random reads and writes of a random database."""
+    made = RandomSql(Random(seed))
+    check(made.database(), [made.read() for _ in range(16)], [made.write() for _ in range(12)])
+    return True
+
+
+@examples(60)
+@given(st.integers(0, 1 << 32))
+def test_names_meet_if_a_write_changes_what_was_read(seed: int) -> None:
+    check_random(seed)
+
+
+def _exact_bucket(value: Value) -> int | None:
+    return value & 1023 if isinstance(value, int) else zlib.crc32(str(value).encode()) & 1023
+
+
+# What the rules must not leave out.
+SABOTAGES: dict[str, tuple[object, str, object]] = {
+    "the keys after a column's value": (Access, "with_keys", lambda found, keys: found.read_set),
+    "the new values of columns": (access, "_entered", lambda *_: iter(())),
+    "that collations take texts for equal": (regions, "bucket", _exact_bucket),
+}
+
+
+@pytest.mark.parametrize("left_out", SABOTAGES)
+def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*SABOTAGES[left_out])
+    with pytest.raises(AssertionError, match="Sql"):
+        all(map(check_random, range(1000)))
+
+
+def check_joins(seed: int) -> bool:
+    """Random joins and writes of a random database."""
+    made = RandomSql(Random(seed))
+    check(made.database(), [made.join() for _ in range(16)], [made.write() for _ in range(24)])
+    return True
+
+
+@examples(30)
+@given(st.integers(0, 1 << 32))
+def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
+    check_joins(seed)
+
+
+def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, object]:
+    join = cover_regions._join
+    return "_join", lambda *given: (found := join(*given)) and change(*found)
+
+
+JOIN_SABOTAGES = {
+    "the joined values": _changed_join(lambda text, cells: (text, cells[-1:])),
+    "the keys of joined rows": _changed_join(lambda text, cells: (text, cells[:1])),
+    "values without a partner": _changed_join(
+        lambda text, cells: (text.replace("LEFT", ""), cells)
+    ),
+    "the collation": _changed_join(lambda text, cells: (f"{text} COLLATE BINARY", cells)),
+    "the affinity": ("_shares_buckets", lambda *_: True),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
+def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cover_regions, *JOIN_SABOTAGES[left_out])
+    with pytest.raises(AssertionError, match="JOIN"):
+        all(map(check_joins, range(1000)))
+
+
+ROWS = ("CREATE TABLE t(id INTEGER PRIMARY KEY, x INT)", "INSERT INTO t VALUES (1, 3), (2, 5)")
+NOTES = ("CREATE TABLE n(id INTEGER PRIMARY KEY, x)", "INSERT INTO n VALUES (1, 'word')")
+
+
+@pytest.mark.parametrize(
+    ("definitions", "read", "write"),
+    [
+        (ROWS, "SELECT * FROM t WHERE id = 7", "UPDATE t SET rowid = 7 WHERE id = 2"),
+        (ROWS, "SELECT * FROM t WHERE id = 7", "INSERT INTO t(rowid, x) VALUES (7, 1), (8, 1)"),
+        ([*ROWS, "CREATE INDEX i ON t(x)"],
+         "SELECT * FROM t WHERE x = 7", "INSERT INTO t(id, x, x) VALUES (8, 7, 1)"),
+        (ROWS, "SELECT * FROM t WHERE id = 7", "UPDATE t SET (id, x) = (7, 5) WHERE id = 2"),
+        (["CREATE TABLE t(id INTEGER PRIMARY KEY DEFAULT 7, x)"],
+         "SELECT * FROM t WHERE id = 2", "INSERT INTO t(x) VALUES (1), (1)"),
+        (["CREATE TABLE one(id INTEGER PRIMARY KEY)", "INSERT INTO one VALUES (5)"],
+         "SELECT * FROM one WHERE id = 5 AND 7 IN one", "INSERT INTO one VALUES (7)"),
+        (['CREATE TABLE t(id INTEGER PRIMARY KEY, "window")', "INSERT INTO t VALUES (5, 1)"],
+         "SELECT * FROM t WHERE id = 5 AND window = 2 OR 1", "INSERT INTO t VALUES (7, 1)"),
+        (["CREATE TABLE s(id INTEGER PRIMARY KEY AUTOINCREMENT)"],
+         "SELECT seq FROM sqlite_sequence", "INSERT INTO s DEFAULT VALUES"),
+        (ROWS, "SELECT name FROM sqlite_schema", "CREATE TABLE u(a)"),
+        (ROWS, "SELECT name FROM pragma_table_info('t')", "ALTER TABLE t ADD COLUMN y"),
+        (['CREATE TABLE ""(id INTEGER PRIMARY KEY)'], 'SELECT count(*) FROM ""', 'INSERT INTO "" VALUES (7)'),
+        (['CREATE TABLE "*"(id INTEGER PRIMARY KEY)'],
+         'SELECT * FROM "*" WHERE id = 7', 'INSERT INTO "*" VALUES (7)'),
+        (['CREATE TABLE "a!"(id INTEGER PRIMARY KEY)'],
+         "SELECT * FROM [a!] WHERE id = 7", "INSERT INTO [a!] VALUES (7)"),
+        (["CREATE VIRTUAL TABLE f USING fts5(a)"], "SELECT id FROM f_content", "INSERT INTO f VALUES ('x')"),
+        (["CREATE VIRTUAL TABLE f USING fts5(a)", "CREATE VIRTUAL TABLE terms USING fts5vocab(f, row)"],
+         "SELECT * FROM terms", "INSERT INTO f VALUES ('x')"),
+        ([*NOTES, "CREATE VIRTUAL TABLE f USING fts5(x, content=n, content_rowid=id)",
+          "INSERT INTO f(rowid, x) VALUES (1, 'word')"],
+         "SELECT * FROM f WHERE f MATCH 'word'", "UPDATE n SET x = 'other' WHERE id = 1"),
+        (["CREATE TABLE t(id INTEGER PRIMARY KEY, k INT UNIQUE REFERENCES t(k) ON UPDATE CASCADE)",
+          "INSERT INTO t VALUES (1, 1), (2, 2)", "PRAGMA foreign_keys = ON"],
+         "SELECT * FROM t WHERE k = 5", "UPDATE t SET k = 5 WHERE id = 1"),
+    ],
+)  # fmt: skip
+def test_unusual_statements(definitions: list[str], read: str, write: str) -> None:
+    assert check(Database(*definitions), [Sql(read)], [Sql(write)])
+
+
+def test_nocase_looks_at_nothing_after_a_nul() -> None:
+    database = Database("CREATE TABLE t(id TEXT PRIMARY KEY COLLATE NOCASE, x)")
+    database.show(Sql("INSERT INTO t VALUES (?, 1)", ("a\0b",)))
+    write = Sql("UPDATE t SET x = 2 WHERE id = ?", ("a\0d",))
+    assert check(database, [Sql("SELECT * FROM t WHERE id = ?", ("a\0c",))], [write])
+
+
+def test_the_rows_of_returning_may_depend_on_other_tables() -> None:
+    sql = "INSERT INTO customers(id) VALUES (1) RETURNING (SELECT count(*) FROM orders)"
+    assert access_of(parse(sql), [()], SHOP).read_set == {"customers*", "orders*"}

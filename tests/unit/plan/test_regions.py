@@ -1,0 +1,161 @@
+"""The regions of composite keys, and of keys of any type, against what SQLite really reads and writes."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pyrqlite._plan import access, cover_regions, regions
+from pyrqlite._plan.covers import Cover, layouts_of
+from pyrqlite._plan.footprint import Footprints
+from pyrqlite._plan.plan import access_of
+from pyrqlite._sql.statement import parse
+from pyrqlite.types import Value
+from tests.support.properties import examples
+from tests.unit.plan.random_sql import Database, Sql
+from tests.unit.plan.test_access import check, read_names
+
+TYPES = ("INT", "UUID", "BLOB", "TEXT", "UUID COLLATE NOCASE", "TEXT COLLATE RTRIM")
+VALUES: tuple[tuple[Value, ...], ...] = (
+    (1, 2, 3),
+    ("1e-a", "1E-A", "b", "b "),
+    (b"a", b"", "61", "a"),
+    (1, "1", " 1.e0 ", 1.0, "1\0", 2, None),
+)
+
+
+class Case:
+    """A random table with the columns a to d, and statements for it."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = random = Random(seed)
+        self.pool, types = random.choice(VALUES), random.choices(TYPES, k=2)
+        self.key, self.unique, self.index = self.names(), self.names(), self.names()
+        columns = ", ".join(f"{name} {random.choice(types)}" for name in "abcd")
+        self.database = Database(
+            f"CREATE TABLE t({columns}, n DEFAULT 0, PRIMARY KEY ({','.join(self.key)}),"
+            f" UNIQUE ({','.join(self.unique)})) {random.choice(('', 'WITHOUT ROWID'))}",
+            f"CREATE INDEX i ON t({','.join(self.index)})",
+        )
+        for _ in range(8):
+            self.database.show(self.sql("INSERT INTO t VALUES (?, ?, ?, ?, 0)"))
+        self.layout = layouts_of(self.database.schema)["t"]
+
+    def names(self) -> list[str]:
+        return self.random.sample("abcd", self.random.randint(1, 3))
+
+    def lookup(self) -> list[str]:
+        names = self.random.choice((self.key, self.unique, self.index, self.names()))
+        return names[: self.random.randint(1, 3)]
+
+    def sql(self, text: str) -> Sql:
+        return Sql(text, tuple(self.random.choices(self.pool, k=text.count("?"))))
+
+    def where(self, names: list[str]) -> str:
+        return " AND ".join(
+            f"t.{name} {self.random.choice(('= ?', 'IN (?, ?)'))}" for name in names
+        )
+
+    def read(self) -> Sql:
+        on = " AND ".join(f"u.{name} = t.{self.random.choice('abcd')}" for name in self.lookup())
+        join = self.random.choice(("", f"JOIN t u ON {on}"))
+        return self.sql(f"SELECT * FROM t {join} WHERE {self.where(self.lookup())}")
+
+    def write(self) -> Sql:
+        choice = self.random.choice
+        where = self.where(choice((self.key, self.key, self.lookup())))
+        change = f"{choice('abcdn')} = {choice('??ab')}"
+        forms = (
+            *["INSERT INTO t VALUES (?, ?, ?, ?, 1)", f"DELETE FROM t WHERE {where}"] * 2,
+            *[f"UPDATE t SET {change} WHERE {where}"] * 4,
+            f"UPDATE OR REPLACE t SET {change} WHERE {where}",
+            "REPLACE INTO t VALUES (?, ?, ?, ?, 1)",
+            f"INSERT INTO t VALUES (?, ?, ?, ?, 1) ON CONFLICT DO UPDATE SET {change}",
+        )
+        return self.sql(choice(forms))
+
+    def cover(self) -> Cover:
+        names = tuple(sorted(self.lookup()))
+        return Cover("t", names, tuple(self.random.choices(self.pool, k=len(names))))
+
+    def rows(self, cover: Cover) -> list[tuple[Value, ...]]:
+        where = " AND ".join(f"{name} = ?" for name in cover.columns)
+        query = f"SELECT {','.join(self.layout.columns)} FROM t WHERE {where}"
+        return sorted(self.database.ask([query, *cover.values]), key=repr)
+
+
+def check_statements(seed: int) -> None:
+    case = Case(seed)
+    check(case.database, [case.read() for _ in range(16)], [case.write() for _ in range(16)])
+
+
+def check_covers(seed: int) -> None:
+    case = Case(seed)
+    seen = [(cover := case.cover(), case.rows(cover)) for _ in range(24)]
+    for write in [case.write() for _ in range(16)]:
+        written = access_of(parse(write.text), [write.values], case.database.schema).write_set
+        with case.database.rolled_back():
+            case.database.show(write)
+            for cover, rows in seen:
+                if (now := case.rows(cover)) != rows:
+                    assert written & cover_regions.regions_of(case.layout, cover, rows), (
+                        cover,
+                        write,
+                    )
+                if rows and not now and cover.columns in case.layout.keys:
+                    existence = cover_regions.existence_of(case.layout, cover)
+                    assert written & existence, (cover, write)
+
+
+@examples(60)
+@given(st.integers(0, 1 << 32))
+def test_regions_meet_if_a_write_changes_a_result_or_a_cover(seed: int) -> None:
+    check_statements(seed)
+    check_covers(seed)
+
+
+SABOTAGES: dict[str, tuple[object, str, object]] = {
+    "REPLACE": (
+        Footprints,
+        "_vacated",
+        lambda own, _, writes: {each.table for each in writes if own._vacates(each)},
+    ),
+    "conversions": (regions, "_is_unconverted", lambda *_: True),
+    "keys that are blobs": (access, "bucket_sql", lambda column: f"CAST({column} AS TEXT)"),
+    "the other columns of a cover": (
+        cover_regions,
+        "_entrances",
+        lambda layout, key, cover: [
+            each for each in layout.lookups if {*each.names} <= {*cover.columns}
+        ],
+    ),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("left_out", SABOTAGES)
+def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*SABOTAGES[left_out])
+    with pytest.raises(AssertionError, match="Sql"):
+        [each(seed) for seed in range(300) for each in (check_statements, check_covers)]
+
+
+def test_orders_at_other_tills_share_no_region() -> None:
+    database = Database(
+        "CREATE TABLE till(shop INT, id INT, next_sale INT, PRIMARY KEY (shop, id))",
+        "CREATE TABLE sale(shop INT, till INT, id INT, PRIMARY KEY (shop, till, id))",
+        "INSERT INTO till VALUES (1, 1, 1), (1, 2, 1)",
+    )
+    join = "SELECT * FROM till t JOIN sale s ON s.shop = t.shop AND s.till = t.id WHERE t.shop = 1 AND t.id = 1"
+    read = {*read_names(database, Sql(join))}
+    for cover in Cover("till", ("id", "shop"), (1, 1)), Cover("sale", ("shop", "till"), (1, 1)):
+        read |= cover_regions.regions_of(layouts_of(database.schema)[cover.table], cover, [])
+    for write in (
+        "UPDATE till SET next_sale = 2 WHERE shop = 1 AND id = ?",
+        "INSERT INTO sale VALUES (1, ?, 1)",
+    ):
+        assert read & access_of(parse(write), [(1,)], database.schema).write_set
+        assert not read & access_of(parse(write), [(2,)], database.schema).write_set

@@ -1,0 +1,244 @@
+"""Reserved keys, and the INSERTs that take them."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pyrqlite._database.key_ranges import KeyRanges
+from pyrqlite._database.prepare import adapt_row
+from pyrqlite._plan.row_keys import (
+    FORGET_ROW_KEYS,
+    KEY_TAKEN,
+    next_key,
+    reservation,
+    unkeyed_insert,
+)
+from pyrqlite._sql.schema import Table
+from pyrqlite._sql.statement import parse
+from pyrqlite.types import Value
+from tests.support.properties import examples
+from tests.unit.plan.random_sql import Database
+
+T = "CREATE TABLE t(id INTEGER PRIMARY KEY, x DEFAULT 7, y TEXT DEFAULT 'y')"
+
+
+def rows_of(sql: str, values: Sequence[object] | Mapping[str, object]) -> list[tuple[object, ...]]:
+    """What the table holds after an INSERT into it, and the rows of its RETURNING."""
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.execute(T)
+        returned = connection.execute(sql, values).fetchall()
+        return [*connection.execute("SELECT * FROM t ORDER BY id").fetchall(), *returned]
+
+
+def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value]) -> None:
+    """The INSERT with keys must insert the rows of the original; SQLite begins with the key 1, too."""
+    statement = parse(sql)
+    insert = unkeyed_insert(statement, Database(T).schema)
+    assert insert is not None, sql
+    values = adapt_row(statement, parameters)
+    assert not insert.has_keys([values])
+    expected = rows_of(sql, parameters)
+    assert rows_of(insert.keyed.text, insert.with_keys(values, 1)) == expected
+    assert rows_of(insert.unkeyed.text, parameters) == expected
+
+
+@pytest.mark.parametrize(
+    ("sql", "parameters"),
+    [
+        ("INSERT INTO t DEFAULT VALUES", ()),
+        ("INSERT INTO t DEFAULT VALUES RETURNING id, x", ()),
+        ("INSERT INTO t VALUES (NULL, 1, 'a')", ()),
+        ("INSERT INTO t VALUES (?, ?, ?), (?, 2, ?)", (None, 1, "a", None, "b")),
+        ("INSERT INTO t(x) VALUES (?) RETURNING x + ?", (1, 5)),
+        ("INSERT INTO t(y, id) VALUES (?2, ?1), (?2, NULL)", (None, "a")),
+        ("INSERT INTO t(x, y) VALUES (:a, :b), (:b, :a)", {"a": 1, "b": "?"}),
+        ("INSERT INTO \"t\" (x) /* (?) */ VALUES (?3 + 1), ('?')", (1, 2, 3)),
+        ("WITH q AS (SELECT 5) INSERT INTO t(x) VALUES ((SELECT * FROM q))", ()),
+        ("REPLACE INTO t(x) VALUES (?)", (1,)),
+        ("INSERT OR IGNORE INTO t(x, id) VALUES (1, ?), (NULL, ?)", (None, None)),
+        ("INSERT INTO t(x) VALUES (1) ON CONFLICT DO UPDATE SET x = excluded.x RETURNING id", ()),
+    ],
+)
+def test_the_statement_with_keys_inserts_the_same(
+    sql: str, parameters: Sequence[Value] | Mapping[str, Value]
+) -> None:
+    check_same_rows(sql, parameters)
+
+
+@examples(60)
+@given(st.data())
+def test_random_inserts_with_keys_insert_the_same(data: st.DataObject) -> None:
+    columns = data.draw(st.permutations(["id", "x", "y"]))[: data.draw(st.integers(1, 3))]
+    style = data.draw(st.sampled_from(["?", "?{}", ":v{}"]))
+    values: list[Value] = []
+    rows = []
+    for _ in range(data.draw(st.integers(1, 3))):
+        cells = []
+        for column in columns:
+            value = (
+                None if column == "id" else data.draw(st.sampled_from([None, 1, "a", 2.5, b"b"]))
+            )
+            if data.draw(st.booleans()):
+                values.append(value)
+                cells.append(style.format(len(values)))
+            else:
+                cells.append("NULL" if column == "id" else "x'00' || 'c'")
+        rows.append(f"({', '.join(cells)})")
+    names = {f"v{number}": value for number, value in enumerate(values, 1)}
+    sql = f"INSERT INTO t({', '.join(columns)}) VALUES {', '.join(rows)}"
+    check_same_rows(sql, names if style == ":v{}" and values else values)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "INSERT INTO t(id, x) VALUES (5, 1)",
+        "INSERT INTO t(id, x) VALUES (NULL, 1), (5, 1)",
+        "INSERT INTO t(id, x) VALUES (?1, ?1)",
+        "INSERT INTO t(rowid) VALUES (NULL)",
+        "INSERT INTO t(x) SELECT 1",
+        "INSERT INTO t(x) VALUES (1) ON CONFLICT DO UPDATE SET id = 7",
+        "INSERT INTO nowhere(x) VALUES (1)",
+        "UPDATE t SET x = 1",
+    ],
+)
+def test_other_statements_are_left_alone(sql: str) -> None:
+    schema = Database(T.replace("DEFAULT 7", "UNIQUE")).schema
+    assert unkeyed_insert(parse(sql), schema) is None
+
+
+@pytest.mark.parametrize(
+    ("definitions", "is_keyed"),
+    [
+        (["CREATE TABLE t(id INT PRIMARY KEY, x)"], False),
+        (["CREATE TABLE t(id INTEGER PRIMARY KEY, x) WITHOUT ROWID"], False),
+        (["CREATE TABLE t(id INTEGER PRIMARY KEY, x UNIQUE ON CONFLICT REPLACE)"], True),
+        ([T, "CREATE TRIGGER g AFTER UPDATE ON t BEGIN UPDATE t SET y = 1; END"], True),
+        ([T, "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO t(y) VALUES (1); END"], False),
+        ([T, "CREATE TABLE u(a)",
+          "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO u VALUES (1); END"], True),
+        ([T, "CREATE TABLE u(a)",
+          "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO u VALUES (1); END",
+          "CREATE TRIGGER h AFTER INSERT ON u BEGIN INSERT INTO t(y) VALUES (1); END"], False),
+    ],
+)  # fmt: skip
+def test_tables_whose_rows_get_keys(definitions: list[str], is_keyed: bool) -> None:
+    insert = unkeyed_insert(parse("INSERT INTO t(x) VALUES (1)"), Database(*definitions).schema)
+    assert (insert is not None) is is_keyed
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "REPLACE INTO t(x) VALUES (1)",
+        "INSERT OR IGNORE INTO t(x) VALUES (1)",
+        "INSERT INTO t(x) VALUES (1) ON CONFLICT DO NOTHING",
+        "INSERT INTO t(x) VALUES (1) ON CONFLICT DO UPDATE SET x = 5",
+    ],
+)
+def test_a_taken_key_is_an_error_and_no_conflict_to_resolve(sql: str) -> None:
+    database = Database(T, "INSERT INTO t VALUES (3, 1, 'other')")
+    insert = unkeyed_insert(parse(sql), database.schema)
+    assert insert is not None
+    values = insert.with_keys((), 3)
+    with pytest.raises(sqlite3.Error, match=f"{KEY_TAKEN} 3"):
+        database.ask([insert.keyed.text, *values])
+
+
+def test_values_that_give_the_key() -> None:
+    insert = unkeyed_insert(parse("INSERT INTO t(id) VALUES (?)"), Database(T).schema)
+    assert insert is not None
+    assert not insert.has_keys([[None]])
+    assert insert.has_keys([[None], [5]])
+
+
+# Reservations
+
+
+def table(database: Database) -> Table:
+    found = database.schema.table("T")
+    assert found is not None
+    return found
+
+
+def reserve(database: Database, count: int, after: int = 0) -> int:
+    [(following,)] = [database.ask(each) for each in reservation(table(database), count, after)][-1]
+    return following - count  # type: ignore[no-any-return]
+
+
+@pytest.mark.parametrize("kind", ["", " AUTOINCREMENT"])
+def test_reserved_keys_follow_all_others(kind: str) -> None:
+    database = Database(f'CREATE TABLE "T"(id INTEGER PRIMARY KEY{kind}, x)')
+    assert reserve(database, 2) == 1
+    assert reserve(database, 1) == 3
+    database.ask("INSERT INTO t VALUES (50, 1)")
+    assert reserve(database, 1) == 51
+    assert reserve(database, 1, after=70) == 71
+    database.ask("DELETE FROM t")
+    assert reserve(database, 1) == 72
+
+
+def test_a_key_outside_of_transactions_keeps_out_of_reserved_ones() -> None:
+    database = Database(T)
+    assert database.ask(f"SELECT {next_key(table(database))}") == [(1,)]
+    reserve(database, 5)
+    assert database.ask(f"SELECT {next_key(table(database))}") == [(6,)]
+
+
+def test_a_new_table_of_an_old_name_begins_anew() -> None:
+    database = Database(T)
+    reserve(database, 5)
+    database.ask("DROP TABLE t")
+    database.ask(FORGET_ROW_KEYS)
+    database.ask(T)
+    assert reserve(database, 1) == 1
+
+
+class TestRanges:
+    TABLE = "t"
+
+    def test_are_used_up_in_order(self) -> None:
+        ranges = KeyRanges()
+        assert ranges.take(self.TABLE, 1, 0) is None
+        ranges.put(self.TABLE, 5, 8, 3)
+        assert [ranges.take(self.TABLE, 1, 0), ranges.take(self.TABLE, 2, 0)] == [5, 6]
+        assert ranges.take(self.TABLE, 1, 0) is None
+
+    def test_keys_up_to_a_known_one_are_left_out(self) -> None:
+        ranges = KeyRanges()
+        ranges.put(self.TABLE, 5, 8, 3)
+        assert ranges.take(self.TABLE, 1, 7) is None
+        assert ranges.take(self.TABLE, 1, 5) == 6
+
+    def test_grow_until_they_are_dropped(self) -> None:
+        ranges = KeyRanges()
+        assert ranges.size(self.TABLE, 3) == 3
+        ranges.put(self.TABLE, 5, 8, 3)
+        assert ranges.size(self.TABLE, 1) == 6
+        ranges.drop(self.TABLE)
+        assert ranges.take(self.TABLE, 1, 0) is None
+        assert ranges.size(self.TABLE, 1) == 1
+
+    def test_are_forgotten(self) -> None:
+        ranges = KeyRanges()
+        ranges.put(self.TABLE, 5, 8, 3)
+        ranges.clear()
+        assert ranges.take(self.TABLE, 1, 0) is None
+
+    @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
+    @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+    def test_stay_with_the_process_that_reserved_them(self) -> None:
+        ranges = KeyRanges()
+        ranges.put(self.TABLE, 5, 8, 3)
+        child = os.fork()
+        if child == 0:
+            os._exit(0 if ranges.take(self.TABLE, 1, 0) is None else 1)
+        assert os.waitpid(child, 0)[1] == 0
+        assert ranges.take(self.TABLE, 1, 0) == 5

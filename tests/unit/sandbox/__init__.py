@@ -1,0 +1,1 @@
+"""The private SQLite that runs steps on covers."""

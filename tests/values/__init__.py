@@ -1,0 +1,1 @@
+"""Values, types and results through the driver are those of SQLite."""

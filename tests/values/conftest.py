@@ -1,0 +1,27 @@
+"""Connections to servers that the tests of this folder share; each test or example makes its own tables."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.support.servers import Server, fresh
+
+
+@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
+def url(request: pytest.FixtureRequest) -> str:
+    """The address of each kind of server in turn; empty at the start."""
+    fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
+    running: Server = request.getfixturevalue(fixture)
+    fresh(running.url)
+    return running.url
+
+
+@pytest.fixture
+def connection(url: str) -> Iterator[Connection]:
+    with pyrqlite.connect(url, autocommit=True) as connection:
+        yield connection
+    connection.close()
