@@ -38,17 +38,17 @@ class RequestState:
             if isinstance(session := getattr(request, "session", None), SessionBase):
                 holders.append(session)
                 if not _is_rolled_back(session):
-                    self._note_saves(session)
+                    self._record_saves(session)
         self._attributes = [_Attributes(each) for each in holders]
 
-    def _note_saves(self, session: SessionBase) -> None:
+    def _record_saves(self, session: SessionBase) -> None:
         save = session.save
 
-        def note_and_save(*args: Any, **kwargs: Any) -> Any:
+        def record_and_save(*args: Any, **kwargs: Any) -> Any:
             self._has_saved_session = True
             return save(*args, **kwargs)
 
-        session.save = note_and_save
+        session.save = record_and_save
 
     def obstacle(self) -> str | None:
         """Return why the request cannot be restored; None if it can."""

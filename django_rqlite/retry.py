@@ -76,7 +76,7 @@ def retry_on_conflict(
             try:
                 with (
                     attempts.attempt(),
-                    _noting_other_databases(using),
+                    _recording_other_databases(using),
                     transaction.atomic(using=using, durable=True),
                 ):
                     if is_outermost:  # the later callbacks must not run twice, even without a write
@@ -95,14 +95,14 @@ def retry_on_conflict(
 
 
 @contextmanager
-def _noting_other_databases(using: str) -> Iterator[None]:
+def _recording_other_databases(using: str) -> Iterator[None]:
     """Return a block in which a write to another alias ends the attempts.
 
     It need not be committed yet: ATOMIC_REQUESTS would commit the writes of all attempts together.
     """
     running = Attempts.running()
 
-    def note(execute: Callable[..., Any], sql: str, *rest: Any) -> Any:
+    def record(execute: Callable[..., Any], sql: str, *rest: Any) -> Any:
         if Attempts.may_write(str(sql)):
             for attempts in running:
                 attempts.stop()
@@ -113,6 +113,6 @@ def _noting_other_databases(using: str) -> Iterator[None]:
             if alias != using:
                 wrappers = connections[alias].execute_wrappers
                 # Not `execute_wrapper`, which removes the last one: a new connection may add its own meanwhile.
-                wrappers.append(note)
-                stack.callback(wrappers.remove, note)
+                wrappers.append(record)
+                stack.callback(wrappers.remove, record)
         yield

@@ -233,7 +233,7 @@ class BaseConnection(Generic[R]):
         transaction = self._transaction
         return transaction is None or (transaction.has_only_read and not transaction.lock.is_taken)
 
-    def _note_interruption(self) -> None:
+    def _record_interruption(self) -> None:
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""
         writes = pending_writes.get()
         if writes and self._session is not None:
@@ -241,7 +241,7 @@ class BaseConnection(Generic[R]):
                 dict.fromkeys((*self._session.interrupted_writes, *writes))
             )
             self._session.database.expire_schema()  # it may have been DDL
-            self._session.database.note_write(None)
+            self._session.database.record_write(None)
 
     @property
     def session(self) -> EngineSession:

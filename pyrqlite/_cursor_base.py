@@ -25,7 +25,7 @@ from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError, ProgrammingError
-from pyrqlite.events import listeners, note_statement
+from pyrqlite.events import listeners, record_statement
 from pyrqlite.row import R, RowFactory
 from pyrqlite.types import Converter, TypeCode, column_name, convert, converter_for
 
@@ -126,7 +126,7 @@ class BaseCursor(Generic[R]):
         if not isinstance(operation, str):
             raise TypeError(f"a statement is a str, not {type(operation).__name__}")
         if listeners:
-            note_statement(operation)
+            record_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
         self._rows, self._position, self.rowcount = None, 0, -1
         if not self._like_sqlite3:

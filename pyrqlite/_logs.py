@@ -81,8 +81,8 @@ def _hold(record: logging.LogRecord) -> bool:
     return False
 
 
-def note_request(body: bytes) -> None:
-    """Note what the running call sends. If that stores a message of the driver, the call is not logged."""
+def record_request(body: bytes) -> None:
+    """Record what the running call sends. If that stores a message of the driver, the call is not logged."""
     if _beginnings and (call := _running.get()) is not None:
         call.bodies = [*call.bodies[-3:], body]
 

@@ -80,7 +80,7 @@ class WatchedQuery:
         """Watch the query no more."""
         self._poller.remove(self)
 
-    def note(self, source: str, times: Mapping[str, int]) -> None:
+    def record(self, source: str, times: Mapping[str, int]) -> None:
         """Notify if the times of the query's names differ from the last ones of this source.
 
         Times go back if a backup is loaded.
@@ -149,7 +149,7 @@ class _Poller:
         asking: threading.Thread | None = None
 
         def ask(watches: list[WatchedQuery], names: frozenset[str]) -> None:
-            _note(watches, "node", _ask_node(session, names))
+            _record(watches, "node", _ask_node(session, names))
 
         while watches := self._current():
             before, names = names, frozenset[str]().union(*(watch.names for watch in watches))
@@ -157,7 +157,7 @@ class _Poller:
             file = None if local is None else local.file
             found = None if file is None else file.version()
             if file is not None and found is not None and (found != version or names != before):
-                _note(watches, "file", file.times(names))
+                _record(watches, "file", file.times(names))
                 version = found
             if monotonic() >= ask_at and not (asking and asking.is_alive()):
                 # A node that hangs must not delay the next look at the file.
@@ -169,10 +169,10 @@ class _Poller:
             self._has_ended.wait(_NODE_SECONDS / 5 if local is None else _FILE_SECONDS)
 
 
-def _note(watches: Iterable[WatchedQuery], source: str, times: Mapping[str, int] | None) -> None:
+def _record(watches: Iterable[WatchedQuery], source: str, times: Mapping[str, int] | None) -> None:
     if times is not None:
         for watch in watches:
-            watch.note(source, times)
+            watch.record(source, times)
 
 
 def _ask_node(session: EngineSession, names: Iterable[str]) -> Mapping[str, int] | None:
@@ -192,7 +192,7 @@ def _ask_node(session: EngineSession, names: Iterable[str]) -> Mapping[str, int]
     if result.error is not None:  # nothing was written yet
         return dict.fromkeys(names, 0)
     times = dict(result.values)
-    session.database.clock.note(times[ANYTHING])
+    session.database.clock.record(times[ANYTHING])
     return times
 
 

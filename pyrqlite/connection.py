@@ -98,7 +98,7 @@ class Connection(BaseConnection[R]):
         except Error:
             raise
         except BaseException:
-            self._note_interruption()
+            self._record_interruption()
             raise
 
     def execute(
@@ -338,7 +338,7 @@ def run_transaction(
     except Exception:
         raise
     except BaseException:  # it may have come after the commit, in the code of the policy
-        connection._note_interruption()
+        connection._record_interruption()
         raise
 
 

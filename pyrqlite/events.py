@@ -65,14 +65,14 @@ listeners: list[Callable[[Call], object]] = []
 running_call: ContextVar[Call | None] = ContextVar("running_call", default=None)
 
 
-def note_statement(statement: str) -> None:
+def record_statement(statement: str) -> None:
     """Tell the running call its statement."""
     call = running_call.get()
     if call is not None:
         call.statement = statement
 
 
-def note_commit(conflicts: int) -> None:
+def record_commit(conflicts: int) -> None:
     """Tell the running call that it has committed a transaction, or tried to."""
     call = running_call.get()
     if call is not None:

@@ -29,7 +29,7 @@ from pyrqlite.aio.connection import call_with_retry
 from pyrqlite.errors import hides_locals
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
 from sqlalchemy_rqlite.pool import AnyLoopPool
-from sqlalchemy_rqlite.retry import conflict_policy, new_attempts, noting_commit
+from sqlalchemy_rqlite.retry import conflict_policy, new_attempts, recording_commit
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
@@ -217,7 +217,7 @@ async def run_transaction(
                 makes = isinstance(bind, (AsyncEngine, async_sessionmaker))
                 argument = begun if makes else bind
                 result = await function(argument)
-                committing.enter_context(noting_commit(argument, attempts))
+                committing.enter_context(recording_commit(argument, attempts))
                 return result
 
     return await call_with_retry(attempts.limit(conflict_policy(retry)), attempt)

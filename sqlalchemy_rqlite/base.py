@@ -19,7 +19,7 @@ from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import pyrqlite
 from pyrqlite.errors import hides_locals
-from sqlalchemy_rqlite.batch_mode import is_step, note_migration, step
+from sqlalchemy_rqlite.batch_mode import is_step, mark_migration, step
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
 
@@ -297,7 +297,7 @@ class RqliteDialect(Reflection):
                 with step(connection, element):
                     cursor.execute(statement, parameters)
                 return
-            note_migration(connection, element)
+            mark_migration(connection, element)
         cursor.execute(statement, parameters)
 
     def do_executemany(
@@ -305,7 +305,7 @@ class RqliteDialect(Reflection):
     ) -> None:
         """Run a statement for each row of parameters."""
         if context is not None:
-            note_migration(context.root_connection, None)
+            mark_migration(context.root_connection, None)
         cursor.executemany(statement, parameters)
 
     def do_execute_no_params(

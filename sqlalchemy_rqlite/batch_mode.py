@@ -36,7 +36,7 @@ def is_step(connection: Connection, statement: object) -> bool:
     )
 
 
-def note_migration(connection: Connection, statement: object) -> None:
+def mark_migration(connection: Connection, statement: object) -> None:
     """Tell the driver that the transaction is a migration, if Alembic runs the statement."""
     is_alter = type(statement).__module__.startswith("alembic.")
     if not (is_alter or _is_in_revision(connection)):

@@ -50,7 +50,7 @@ def run_transaction(
         with attempts.attempt(), ExitStack() as committing, bind.begin() as begun:
             argument = begun if isinstance(bind, (Engine, sessionmaker)) else bind
             result = function(argument)
-            committing.enter_context(noting_commit(argument, attempts))
+            committing.enter_context(recording_commit(argument, attempts))
             return result
 
     return attempts.limit(conflict_policy(retry))(attempt)
@@ -63,7 +63,7 @@ def new_attempts() -> Attempts:
 
 
 @contextmanager
-def noting_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
+def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
     """Return a block in which the commit of a session ends the attempts, even if it has written nothing.
 
     Else a conflict in one `after_commit` hook would run the others twice.
@@ -78,19 +78,19 @@ def noting_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
 
 @functools.cache  # not at the import, since listeners slow down all engines a little
 def _listen_to_engines() -> None:
-    event.listen(Engine, "before_cursor_execute", _note_statement)
-    event.listen(Engine, "commit", _note_commit)
-    event.listen(Engine, "commit_twophase", _note_commit)
-    event.listen(Engine, "rollback", _note_rollback)
-    event.listen(Session, "after_commit", _note_session_commit, insert=True)
+    event.listen(Engine, "before_cursor_execute", _record_statement)
+    event.listen(Engine, "commit", _record_commit)
+    event.listen(Engine, "commit_twophase", _record_commit)
+    event.listen(Engine, "rollback", _record_rollback)
+    event.listen(Session, "after_commit", _record_session_commit, insert=True)
 
 
-def _note_session_commit(session: Session) -> None:
+def _record_session_commit(session: Session) -> None:
     if _ATTEMPTS in session.info and not session.in_nested_transaction():
         session.info[_ATTEMPTS].stop()
 
 
-def _note_statement(connection: Connection, cursor: object, statement: str, *_: object) -> None:
+def _record_statement(connection: Connection, cursor: object, statement: str, *_: object) -> None:
     running = Attempts.running()
     if running and Attempts.may_write(statement):
         # The driver itself knows which of its writes were applied.
@@ -101,14 +101,14 @@ def _note_statement(connection: Connection, cursor: object, statement: str, *_: 
                 attempts.stop()
 
 
-def _note_commit(connection: Connection, *_: object) -> None:
+def _record_commit(connection: Connection, *_: object) -> None:
     for attempts in Attempts.running():
         if connection in attempts.writers and not _is_rqlite(connection):
             attempts.stop()
         attempts.writers.discard(connection)
 
 
-def _note_rollback(connection: Connection) -> None:
+def _record_rollback(connection: Connection) -> None:
     for attempts in Attempts.running():
         attempts.writers.discard(connection)
 

@@ -239,10 +239,10 @@ class _ReadProbe(Probe):
         if isinstance(outcome, Response) and node not in self.denied:
             is_leader = outcome.status == 200 and b'"values"' in outcome.body
             has_contact = is_leader or outcome.status == 301
-            self.note(node, is_leader, time.monotonic() - seconds if has_contact else 0.0)
+            self.record(node, is_leader, time.monotonic() - seconds if has_contact else 0.0)
 
-    def note(self, node: Node, is_leader: bool, contact_at: float) -> None:
-        """Note the role of a node, and when it has heard from a leader."""
+    def record(self, node: Node, is_leader: bool, contact_at: float) -> None:
+        """Record the role of a node, and when it has heard from a leader."""
         self.statuses[node] = NodeStatus(node, "", is_leader, 0, contact_at, {"": None}, 0, None)
 
 
@@ -313,7 +313,7 @@ def _probe_by_read(cluster: Cluster, asked: Sequence[Node], alive: set[Node]) ->
     probe = _ReadProbe(asked, alive, cluster.nodes.lost_at or 0.0)
     yield SendAll([Send(node, LEADER_READ) for node in asked], SECONDS, probe.has_leader)
     for node in alive - probe.alive:  # it waits for a leader that does not answer
-        probe.note(node, False, 0.0)
+        probe.record(node, False, 0.0)
     probe.alive |= alive
     return probe
 

@@ -57,7 +57,7 @@ class Identity:
         return bool(self._statuses or self._leaders)
 
     def add(self, evidence: Evidence) -> None:
-        """Note what a node of this cluster has said."""
+        """Record what a node of this cluster has said."""
         if isinstance(evidence, str):
             self._leaders |= {evidence} - {_REFUSED}
         elif evidence.members:

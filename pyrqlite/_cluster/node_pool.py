@@ -169,7 +169,7 @@ class NodePool:
                 self._revision += 1
 
     def add_latency(self, node: Node, seconds: float) -> None:
-        """Note how long `node` took to answer. Single outliers count little."""
+        """Record how long `node` took to answer. Single outliers count little."""
         with self._lock:
             before = self._latency.get(node, seconds)
             self._latency[node] = min(seconds, before * 0.7 + seconds * 0.3)

@@ -90,7 +90,7 @@ class Retries:
         self._error: Exception | None = None
 
     def failed(self, error: Exception) -> None:
-        """Note the error of an attempt."""
+        """Record the error of an attempt."""
         self._error = error
         self._state.set_exception((type(error), error, error.__traceback__))
 

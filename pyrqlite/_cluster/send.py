@@ -18,7 +18,7 @@ from pyrqlite._cluster.retry_decision import (
 )
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._cluster.watchdog import Watchdog
-from pyrqlite._logs import logger, note_request
+from pyrqlite._logs import logger, record_request
 from pyrqlite._protocol.errors import http_error, request_error
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._transport.io import (
@@ -64,7 +64,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
     """
     nodes = cluster.nodes
     kind = request.kind
-    note_request(request.body or b"")
+    record_request(request.body or b"")
     if time.monotonic() >= cluster.next_update and cluster.is_update_due(kind):
         yield from update_nodes(cluster)
     failover: _Failover | None = None
@@ -85,7 +85,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
             failed = classify_error(error)
         else:
             if kind.led:
-                watchdog.health.note_leader(response)
+                watchdog.health.record_leader(response)
             found = None
             # The error of a complete call is a short answer, also with the status 200.
             if response.status != 200 or (
@@ -104,8 +104,8 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         failover = failover or _Failover(cluster, request)
         if failover.has_new_password(failed, password_version):
             continue
-        failover.note_duration(watchdog.sent_at, failed)
-        failover.note_stall(node, failed, watchdog)
+        failover.record_duration(watchdog.sent_at, failed)
+        failover.record_stall(node, failed, watchdog)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
 
 
@@ -182,13 +182,13 @@ class _Failover:
         self._refusals += 1
         return self._refusals == 1 and self._cluster.credentials.renew(version)
 
-    def note_duration(self, sent_at: float, failed: FailedAttempt) -> None:
+    def record_duration(self, sent_at: float, failed: FailedAttempt) -> None:
         """Count the time that a failed attempt has lost, but not the time in which a node may have worked on it."""
         is_lost = isinstance(failed.origin, NodeUnresponsive) or failed.failure is Failure.NOT_SENT
         worked = time.monotonic() - sent_at - (_NOTICE_SECONDS if is_lost else 0.0)
         self._began = min(self._began, sent_at) + max(0.0, worked)
 
-    def note_stall(self, node: Node, failed: FailedAttempt, watchdog: Watchdog) -> None:
+    def record_stall(self, node: Node, failed: FailedAttempt, watchdog: Watchdog) -> None:
         """Take note if the watchdog has given up this attempt."""
         if not isinstance(failed.origin, NodeUnresponsive):
             return
@@ -213,7 +213,7 @@ class _Failover:
             raise self._error() from origin
         action = action_after(failure, self._kind)
         if isinstance(origin, TransportError):
-            self._note_broken(node, origin)
+            self._record_broken(node, origin)
             if action is not Action.ELSEWHERE:
                 raise self._with_attempts(unknown_outcome(node, cause)) from origin
             return self._after_no_response(node, origin)
@@ -268,7 +268,7 @@ class _Failover:
     def _asked(self, node: Node) -> int:
         return sum(attempt.node == str(node) for attempt in self._attempts)
 
-    def _note_broken(self, node: Node, error: TransportError) -> None:
+    def _record_broken(self, node: Node, error: TransportError) -> None:
         self._cluster.update_soon()
         self._cluster.failed_at = time.perf_counter()
         if isinstance(error, NodeUnresponsive) and self._nodes.known == [node]:

@@ -79,12 +79,12 @@ class AddressHealth:
             _GRACE_SECONDS, kept=SECONDS / 2
         )
 
-    def note_leader(self, response: Response) -> None:
+    def record_leader(self, response: Response) -> None:
         """Remember which leader has served a request, or is named by its redirect."""
         if name := _leader_name(response):
             self.leaders[name] = self.served_at = time.monotonic()
 
-    def note_check(self, names: set[str]) -> None:
+    def record_check(self, names: set[str]) -> None:
         """Remember the names of the present leader. If a check meets only one of its two, the other still holds."""
         if not names <= self.names:
             self.names = names
@@ -139,7 +139,7 @@ class Watchdog:
         beats = yield from self.health.heartbeats.run(lambda: self._send_heartbeats(seconds))
         if beats is None:
             return True
-        if self._note_silence(beats) >= _GRACE_SECONDS and self._silent_rounds > 1:
+        if self._record_silence(beats) >= _GRACE_SECONDS and self._silent_rounds > 1:
             self.is_address_down = True
             return False
         if self._is_lossy():
@@ -170,7 +170,7 @@ class Watchdog:
         results: list[SendResult] = yield SendAll(sends, seconds, lambda _: False)
         return results
 
-    def _note_silence(self, beats: _Heartbeats) -> float:
+    def _record_silence(self, beats: _Heartbeats) -> float:
         """Count a round of heartbeats, and return for how many seconds the address has answered none."""
         if not beats.is_silent:
             self._silent_rounds = 0
@@ -239,5 +239,5 @@ class Watchdog:
             for each in outcomes
             if isinstance(each, Response) and each.status not in (401, 403)
         ]
-        self.health.note_check({name for each in responses if (name := _leader_name(each))})
+        self.health.record_check({name for each in responses if (name := _leader_name(each))})
         return responses

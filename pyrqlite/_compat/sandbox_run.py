@@ -266,7 +266,7 @@ class SandboxRun:
             if (yield from self._query(_first_row(with_numbers(write)), [*row])).rows:
                 raise NeedsServer("it changes rows")
         outcome.rowcount = outcome.changes = outcome.total_changes = 0
-        session.state.note(outcome)
+        session.state.record(outcome)
         return outcome
 
 

@@ -71,7 +71,7 @@ class Attempts:
         return policy.copy(retry=should_retry)
 
 
-def note_commit() -> None:
+def record_commit() -> None:
     """Tell the running retry helpers that a write was applied, or may have been."""
     for attempts in _running.get():
         attempts.stop()

@@ -134,14 +134,14 @@ class Database:
         schema = self.schema_cache.schema
         return table in self.created_tables or (schema is not None and table in schema.tables)
 
-    def note_write(self, time: int | None) -> None:
-        """Note the time of an own write, which later reads have to see; None if it is not known."""
+    def record_write(self, time: int | None) -> None:
+        """Record the time of an own write, which later reads have to see; None if it is not known."""
         if time is None and self.own_writes is not None:
-            self.own_writes.note_unknown_write()
+            self.own_writes.record_unknown_write()
         if self.local is None:
             return
-        self.clock.note(time or 0)
-        self.local.note_write(knows_time=time is not None)
+        self.clock.record(time or 0)
+        self.local.record_write(knows_time=time is not None)
 
     def close(self) -> None:
         """Close the open sockets, or the file."""

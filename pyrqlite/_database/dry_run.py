@@ -81,7 +81,7 @@ def _dry_run(
     for result in filter(lacks_version_table, results):  # a write with RETURNING needs it too
         result.check()
     found = DryRun(results[clock].check(), results[own])
-    session.database.clock.note(found.time)
+    session.database.clock.record(found.time)
     return found
 
 

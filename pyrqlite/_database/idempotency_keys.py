@@ -134,8 +134,8 @@ class IdempotencyKeys:
         # monotonic() may stand still while a machine sleeps.
         return renewed_at is None or abs(time.time() - renewed_at) >= GENERATION_SECONDS
 
-    def note_generation(self, generation: int) -> None:
-        """Note the answer to a `renewal`."""
+    def set_generation(self, generation: int) -> None:
+        """Record the answer to a `renewal`."""
         self.generation, self._renewed_at = generation, time.time()
 
     def expire(self) -> None:
@@ -155,7 +155,7 @@ class IdempotencyKeys:
         return IdempotencyKey(last.slot, sequence, max(last.generation, generation))
 
     def release(self, key: IdempotencyKey, *, is_applied: bool) -> None:
-        """Note the outcome of a write, and free its slot."""
+        """Record the outcome of a write, and free its slot."""
         key.is_applied = is_applied
         self._free.append(key)
 

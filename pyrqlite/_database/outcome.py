@@ -31,7 +31,7 @@ class PendingRowid:
     appended_table: str | None = None
 
     def resolve(self, value: int | None) -> None:
-        """Note the rowid, or None if the write has made none."""
+        """Record the rowid, or None if the write has made none."""
         self.is_known, self.value = True, value
 
 
@@ -101,7 +101,7 @@ class ConnectionState:
     def _earlier_rowid(self) -> int | None:
         return self._rowid.value if isinstance(self._rowid, PendingRowid) else self._rowid
 
-    def note(self, outcome: Outcome) -> None:
+    def record(self, outcome: Outcome) -> None:
         """Remember the counts of an INSERT, REPLACE, UPDATE or DELETE."""
         self.changes = outcome.changes
         if self.total_changes is None or outcome.total_changes is None:
@@ -109,11 +109,11 @@ class ConnectionState:
         else:
             self.total_changes += outcome.total_changes
         if outcome.lastrowid is not None:
-            self.note_rowid(outcome.lastrowid)
+            self.record_rowid(outcome.lastrowid)
         elif outcome.pending_rowid is not None:
             self.defer_rowid(outcome.pending_rowid)
 
-    def note_rowid(self, rowid: int | None) -> None:
+    def record_rowid(self, rowid: int | None) -> None:
         """Remember the last rowid; None if it is not known."""
         self._rowid, self.pending_rowid = rowid, None
 
@@ -124,7 +124,7 @@ class ConnectionState:
         self._rowid = earlier if is_open else self.last_insert_rowid
         self.pending_rowid = pending
 
-    def note_failure(self, error: BaseException, counts: Counts, runs: int) -> None:
+    def record_failure(self, error: BaseException, counts: Counts, runs: int) -> None:
         """Forget what a failed write may have changed. SQLite keeps even the rowid of a row that it has undone."""
         if isinstance(error, NotSupportedError) and isinstance(error.__cause__, IntegrityError):
             self.forget()  # SQLite's FAIL would have kept and counted a part of it
@@ -143,9 +143,9 @@ class ConnectionState:
         if not is_simple:
             self.total_changes = None
         if counts.may_insert and not (is_simple and is_early and counts.is_one_row):
-            self.note_rowid(None)
+            self.record_rowid(None)
 
     def forget(self) -> None:
         """Make all three values unknown."""
         self.changes = self.total_changes = None
-        self.note_rowid(None)
+        self.record_rowid(None)

@@ -40,8 +40,8 @@ class LastWrites:
         self._last: tuple[object, float, float] = (None, -inf, -inf)
         with_lock(self)
 
-    def note(self, route: object) -> None:
-        """Note that a write has ended just now."""
+    def record(self, route: object) -> None:
+        """Record that a write has ended just now."""
         with self._lock:
             self._last = (route, perf_counter(), self.apart_from(route))
 
@@ -100,21 +100,21 @@ class OwnWrites:
         self._checked_at = sent_at
         return True
 
-    def note_unknown_write(self) -> None:
-        """Note a write that no known server has acknowledged."""
-        _last_writes.note(None)
+    def record_unknown_write(self) -> None:
+        """Record a write that no known server has acknowledged."""
+        _last_writes.record(None)
 
-    def note_write(self, server: Server, sent_at: float, clock: int) -> None:
-        """Note that a server has applied a write, and so all earlier ones."""
+    def record_write(self, server: Server, sent_at: float, clock: int) -> None:
+        """Record that a server has applied a write, and so all earlier ones."""
         if server is None:
-            self.note_unknown_write()
+            self.record_unknown_write()
             return
         with self._lock:
-            _last_writes.note((self, server))
+            _last_writes.record((self, server))
             self.confirm(server, sent_at, clock)
 
     def confirm(self, server: Server, sent_at: float, clock: int) -> None:
-        """Note that a server had applied the complete log when it answered a request."""
+        """Record that a server had applied the complete log when it answered a request."""
         with self._lock:
             known = self._confirmed
             # Without other requests meanwhile, a lower clock is true: a restore has put it back.

@@ -156,7 +156,7 @@ def read_rows(
             results = yield from snapshot.send(send, items)
         if is_first and len(results) == len(items):  # a dry run ends at an error
             *results, found = results
-            capabilities.note_result(found)
+            capabilities.record_result(found)
         if not (read.long_reals or capabilities.has_exact_json_reals):
             read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
             continue

@@ -10,7 +10,7 @@ from pyrqlite._database.prepare import Rows
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.send_write import retry_missing_table
 from pyrqlite._database.session import Session, call_options, send_query, send_repeatable
-from pyrqlite._database.versions import deleted_since_reservation, watermark_and_note
+from pyrqlite._database.versions import deleted_since_reservation, watermark_and_record
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import Region
@@ -136,8 +136,8 @@ def _reserve(
 
 
 def _notes(session: Session, table: Table) -> list[Item]:
-    """Note the reservation: a dry run may have told another transaction the key that follows all reserved ones."""
-    return watermark_and_note(session.database.clock, [Region.sequence(fold(table.name))])
+    """Record the reservation: a dry run may have told another transaction the key after all reserved ones."""
+    return watermark_and_record(session.database.clock, [Region.sequence(fold(table.name))])
 
 
 class KeyedRows(NamedTuple):

@@ -64,7 +64,7 @@ def _load(session: Session) -> Flow[list[str]]:
         cache.put(None)
         return []
     *results, capabilities, clock = answer.results
-    session.database.capabilities.note_result(capabilities)
+    session.database.capabilities.record_result(capabilities)
     schema, tracked = schema_from_results(results, cache.schema), tracking.names_in(clock)
     session.database.created_tables.clear()
     cache.put(schema, session.database.clock.read(clock))
@@ -76,7 +76,7 @@ def _load(session: Session) -> Flow[list[str]]:
 def _repair_tracking(session: Session, repairs: Sequence[str]) -> Flow[bool]:
     """Return whether the repairs were applied. If not (the user may only read), the next load tries again."""
     # Other programs may have written while the triggers were missing.
-    watermark, note = versions.watermark_and_note(session.database.clock, DEFINITION.write_set)
+    watermark, note = versions.watermark_and_record(session.database.clock, DEFINITION.write_set)
     items = [watermark, *repairs, note]
     try:
         answer = yield from send_repeatable(session, items, EXECUTE._replace(is_transaction=True))
@@ -87,7 +87,7 @@ def _repair_tracking(session: Session, repairs: Sequence[str]) -> Flow[bool]:
     return first_error(answer.results) is None
 
 
-def note_schema_change(session: Session) -> Flow[None]:
+def expire_after_ddl(session: Session) -> Flow[None]:
     """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
     session.database.expire_schema()
     if session.database.clock.has_tracking:

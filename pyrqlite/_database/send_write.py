@@ -30,7 +30,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
 from pyrqlite._database import database_name, tickets, tracking, versions
-from pyrqlite._database.attempts import note_commit
+from pyrqlite._database.attempts import record_commit
 from pyrqlite._database.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._database.session import (
     PendingWrite,
@@ -182,34 +182,34 @@ def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) ->
         if key is not None:
             answer = yield from write.send(request, key)
             if write.is_lost:
-                session.database.note_write(None)
-            return _noting_commit(answer)
+                session.database.record_write(None)
+            return _recording_commit(answer)
         sent = [*lead, *items, *notes]
         answer = yield from _send_after_watermark(session, endpoint, sent, timeout, kept)
         if endpoint.waits:
-            session.database.note_write(None)
+            session.database.record_write(None)
         if not endpoint.is_queued:
             answer = _own_results(session, request, answer, len(lead))
-        return _noting_commit(answer)
+        return _recording_commit(answer)
     except OutcomeUnknownError:
-        note_commit()
-        session.database.note_write(None)  # the application will look whether it was applied
+        record_commit()
+        session.database.record_write(None)  # the application will look whether it was applied
         raise
     except Interrupted as interrupted:
         if not (interrupted.sent or write.is_lost):
             pending_writes.set(())
         else:
-            note_commit()
+            record_commit()
         raise
     except (UnicodeEncodeError, NewerError, LockedError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
 
 
-def _noting_commit(answer: Answer) -> Answer:
+def _recording_commit(answer: Answer) -> Answer:
     """Return the answer to a write. If that was applied, no retry helper may repeat it."""
     if first_error(answer.results) is None:
-        note_commit()
+        record_commit()
     return answer
 
 
@@ -249,10 +249,12 @@ def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
 
 
 def _move_clock(session: Session) -> Flow[None]:
-    """Note the time, so that later reads are newer than a refused write is on a node that has applied it."""
+    """Record the time, so that later reads are newer than a refused write is on a node that has applied it."""
     pending_writes.set(())
     with suppress(OperationalError):  # the error of the write matters more
-        yield from send_repeatable(session, versions.watermark_and_note(session.database.clock, ()))
+        yield from send_repeatable(
+            session, versions.watermark_and_record(session.database.clock, ())
+        )
 
 
 class NewerError(Exception):
@@ -313,26 +315,26 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
             raise _NodeFailedError(error)
     if session.database.local is not None:  # then the last statement is versions.is_latest
         time = int(request.notes[-1][1])
-        session.database.note_write(time if results[-1].rows_affected else None)
+        session.database.record_write(time if results[-1].rows_affected else None)
     return Answer(results[before:end])
 
 
 def checked_notes(
     session: Session,
     writes: frozenset[Region],
-    observed: Mapping[Region, int],
+    asserted: Mapping[Region, int],
     inserted: str | None = None,
     *,
     waits: bool = True,
 ) -> list[Item]:
-    """Return the statements that note a write. They fail if a name in `observed` has a newer time.
+    """Return the statements that record a write. They fail if a name in `asserted` has a newer time.
 
     If the write `waits`, they also fail while the gate is closed.
     """
     if Region.whole_table("sqlite_sequence") in writes:
         session.database.row_keys.clear()  # keys may begin anew
     now = session.database.clock.last_sent = session.database.clock.next()
-    notes = [versions.check_and_note(writes, observed, now, inserted, waits=waits)]
+    notes = [versions.check_and_record(writes, asserted, now, inserted, waits=waits)]
     if SCHEMA in writes and session.database.has_table(ROW_KEYS):
         notes.append(FORGET_ROW_KEYS)
     if session.database.local is not None:
@@ -377,7 +379,7 @@ def _create_write_tables(
         answer = yield from _create_tables(
             session, [*tables, IDEMPOTENCY_KEYS, GENERATION], renewal()
         )
-        database.idempotency_keys.note_generation(answer.results[-1].last_insert_id or 0)
+        database.idempotency_keys.set_generation(answer.results[-1].last_insert_id or 0)
     else:
         yield from _create_tables(session, tables)
     if changes_schema:

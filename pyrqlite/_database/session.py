@@ -185,7 +185,7 @@ def send_statements(
     sent_at = perf_counter()
     answer, server = yield from _send(session, endpoint, items, timeout, kind)
     if own and kind in _WRITES and not endpoint.is_queued:
-        own.note_write(server, sent_at, versions.noted_time(items, answer.results))
+        own.record_write(server, sent_at, versions.written_time(items, answer.results))
     return answer
 
 
@@ -252,7 +252,7 @@ def _send(
     answered = yield from send_request(session.cluster, request)
     version = answered.headers.get("x-rqlite-version", "") or ""
     if version not in capabilities.headers:
-        capabilities.note_header(version)
+        capabilities.read_header(version)
     was_weak = endpoint.level == "linearizable" and not capabilities.has_linearizable_reads
     if kind.repeatable and (was_weak or not capabilities.is_supported):
         # Only this answer has shown that the node is old.

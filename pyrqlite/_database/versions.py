@@ -41,7 +41,7 @@ DATABASE_AND_CLOCK = (
 
 
 def _note_template(write_set: str) -> str:
-    """Return the statement of `check_and_note`. `write_set` is an expression for a JSON array of regions.
+    """Return the statement of `check_and_record`. `write_set` is an expression for a JSON array of regions.
 
     To compile it is most of the server's work for a small write, so it is one short statement.
     """
@@ -141,11 +141,11 @@ class Clock:
     def read(self, result: Result) -> int:
         """Return the time in the result of CLOCK; 0 if there is no version table yet."""
         found = time_in(result)
-        self.note(found)
+        self.record(found)
         return found
 
-    def note(self, time: int) -> None:
-        """Note a time that the version table has reached."""
+    def record(self, time: int) -> None:
+        """Record a time that the version table has reached."""
         if time > self.latest:
             with self._lock:
                 self.latest = max(self.latest, time)
@@ -155,23 +155,23 @@ class Clock:
         return max(self.latest + 1, time.time_ns() // 1000)
 
 
-def check_and_note(
+def check_and_record(
     written: Collection[Region],
-    observed: Mapping[Region, int],
+    asserted: Mapping[Region, int],
     now: int,
     inserted: str | None = None,
     *,
     waits: bool = True,
 ) -> Item:
-    """Return the statement that gives a write set a new version. It fails if a region in `observed` is newer.
+    """Return the statement that gives a write set a new version. It fails if a region in `asserted` is newer.
 
     The time is `now` (of `Clock.next`), or a later one if another client's clock is ahead. `inserted` is a table
     with a new row whose key SQLite makes: the statement also notes this key, so it has to follow the INSERT. If it
     `waits`, it fails while the gate is closed.
     """
     write_set = _json_array([_CLOCK_NAME, *written])
-    # The statement needs the clock for the new version. It is a conflict only if it was observed.
-    seen = {_CLOCK_NAME: _NEVER, **observed}
+    # The statement needs the clock for the new version. It is a conflict only if it was asserted.
+    seen = {_CLOCK_NAME: _NEVER, **asserted}
     if waits:
         seen[GATE] = 0
     if inserted is None:
@@ -179,7 +179,7 @@ def check_and_note(
     return [_NOTE_INSERTED, now, write_set, _json_object(seen), Partition.by_key(inserted).prefix]
 
 
-def noted_time(items: Sequence[Item], results: Sequence[Result]) -> int:
+def written_time(items: Sequence[Item], results: Sequence[Result]) -> int:
     """Return the time to which a transaction has moved the clock at least; 0 if it has not."""
     if results and results[-1].error is None:
         for statement, result in zip(reversed(items), reversed(results), strict=False):
@@ -201,7 +201,7 @@ def assert_schema(expected: Fingerprint) -> Item:
 
 
 def is_old_schema(error: str | None) -> bool:
-    """Return whether an `assert_schema` has failed, or a `check_and_note` because of newer DDL."""
+    """Return whether an `assert_schema` has failed, or a `check_and_record` because of newer DDL."""
     return error is not None and error.endswith(_SCHEMA_ERRORS)
 
 
@@ -215,10 +215,10 @@ def raise_watermark(clock: Clock) -> Item:
     return [_RAISE_WATERMARK, clock.next(), max(seen, clock.watermark)]
 
 
-def watermark_and_note(clock: Clock, written: Collection[Region]) -> list[Item]:
+def watermark_and_record(clock: Clock, written: Collection[Region]) -> list[Item]:
     """Return `raise_watermark` and the note of a write set, to be sent in this order. No lock refuses the note."""
     # The watermark must get the later time: behind the clock it would look like a restore.
-    note = check_and_note(written, {}, clock.next(), waits=False)
+    note = check_and_record(written, {}, clock.next(), waits=False)
     return [raise_watermark(clock), note]
 
 
@@ -227,7 +227,7 @@ def begin(now: int) -> Item:
     return item(_BEGIN, [now, _json_array([_CLOCK_NAME, EVERYTHING])])
 
 
-def note_everything_if_newer(schema_time: int) -> Item:
+def raise_all_if_newer(schema_time: int) -> Item:
     """Return the statement that notes a change of everything if the schema is newer than `schema_time`."""
     return item(_CHANGED_WITH_SCHEMA, [schema_time])
 
@@ -276,7 +276,7 @@ def _json_object(versions: Mapping[Region, int]) -> str:
 
 
 def is_conflict(error: str | None) -> bool:
-    """Return whether a `check_and_note` has failed because a region is newer."""
+    """Return whether a `check_and_record` has failed because a region is newer."""
     return error is not None and _ERROR_TAG in error and not is_locked(error)
 
 

@@ -18,8 +18,8 @@ from pyrqlite._database.reservations import (
 from pyrqlite._database.schema import (
     current_schema,
     expected_definitions,
+    expire_after_ddl,
     has_changed,
-    note_schema_change,
 )
 from pyrqlite._database.send_write import (
     MOST_PREPARATIONS,
@@ -170,16 +170,16 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
     )
     check_all(answer.results)
     if statement.kind is StatementKind.DEFINITION:
-        yield from note_schema_change(session)
+        yield from expire_after_ddl(session)
     return Outcome()
 
 
 def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
     """Send a VACUUM, which may give rows another rowid. It cannot be in a transaction, so no gate would stop it."""
     yield from lock.wait_for_turn()
-    notes = versions.watermark_and_note(session.database.clock, UNKNOWN.write_set)
+    notes = versions.watermark_and_record(session.database.clock, UNKNOWN.write_set)
     answer = yield from send_repeatable(session, [text, *notes])
-    session.database.note_write(None)
+    session.database.record_write(None)
     check_all(answer.results)
 
 
@@ -225,7 +225,7 @@ def send_with_versions(
         endpoint = endpoint._replace(is_queued=True, waits=bool(options.wait))
     time = session.database.schema_cache.time_of(schema)
     relies_on_schema = schema is not None and SCHEMA not in access.write_set
-    observed = {SCHEMA: time} if relies_on_schema and not options.queue else {}
+    asserted = {SCHEMA: time} if relies_on_schema and not options.queue else {}
     write_set, inserted = access.write_set, access.inserted
     if options.queue and inserted is not None:
         # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
@@ -233,9 +233,9 @@ def send_with_versions(
 
     def send(turn: int | None) -> Flow[Answer]:
         checks_gate = waits and turn is None and not options.queue
-        notes = checked_notes(session, write_set, observed, inserted, waits=checks_gate)
+        notes = checked_notes(session, write_set, asserted, inserted, waits=checks_gate)
         if options.queue:  # it is applied even if its notes fail
-            notes.append(versions.note_everything_if_newer(time))
+            notes.append(versions.raise_all_if_newer(time))
         return send_write(
             session,
             items,
@@ -274,10 +274,12 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
     session.database.recorded_names.clear()
     session = replace(session, options=replace(session.options, name=None))
     if (yield from current_schema(session)) is not None:
-        yield from retry_missing_table(session, VERSIONS, lambda: _note_all(session, timeout))
+        yield from retry_missing_table(
+            session, VERSIONS, lambda: _write_new_version(session, timeout)
+        )
 
 
-def _note_all(session: Session, timeout: float | None) -> Flow[None]:
+def _write_new_version(session: Session, timeout: float | None) -> Flow[None]:
     notes = checked_notes(session, DEFINITION.write_set, {}, waits=False)
     answer = yield from send_write(
         session, [database_name.FORGET], EXECUTE, timeout, notes, begins_with_write=True

@@ -119,12 +119,12 @@ def execute_with_state(
         outcome = yield from _dispatch(session, statement, rows, options)
     except BaseException as error:
         if is_counted:
-            state.note_failure(
+            state.record_failure(
                 error, WritePlan.of(statement, _known_schema(session)).counts, len(rows)
             )
         raise
     if is_counted:
-        state.note(outcome)
+        state.record(outcome)
     elif writes_internally(statement, schema, has_keys_off=state.foreign_keys is False):
         state.forget()
     return outcome

@@ -35,7 +35,7 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
         applied += key.is_applied
     if not applied:
         return (yield from flow)
-    session.database.note_write(None)
+    session.database.record_write(None)
     several = f"{len(writes)} writes were interrupted before their answers came, and {applied} of them were"
     one = "a write was interrupted before its answer came, and was"
     error = OutcomeUnknownError(

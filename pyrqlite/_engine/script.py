@@ -11,7 +11,7 @@ from pyrqlite._database.reservations import with_next_key_in_text
 from pyrqlite._database.schema import (
     current_schema,
     expected_definitions,
-    note_schema_change,
+    expire_after_ddl,
     schema_after,
 )
 from pyrqlite._database.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
@@ -263,13 +263,13 @@ def _attempt(
             begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
             waits=any(each.kind is not StatementKind.READ for each in statements),
         )
-        state.note(answer.results)
+        state.record(answer.results)
     except OldSchemaError:
         raise  # nothing has run
     except BaseException:
         state.forget()
         raise
-    yield from note_schema_change(session)
+    yield from expire_after_ddl(session)
     return Outcome()
 
 

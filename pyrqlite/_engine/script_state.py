@@ -63,7 +63,7 @@ class ScriptState:
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)
 
-    def note(self, results: Sequence[Result]) -> None:
+    def record(self, results: Sequence[Result]) -> None:
         """Remember the counts, or raise the error of a statement. `results` begin with those of `lead`."""
         state = self._state
         for result in results:
@@ -80,12 +80,12 @@ class ScriptState:
                     outcome.lastrowid = result.last_insert_id  # None if the answer was lost
                 outcome.infer_changes(counts, 1)
                 outcome.infer_rowid(counts)
-                state.note(outcome)
+                state.record(outcome)
             elif counts:
                 state.forget()
         if self.lead:
             rowid = results[-1].last_insert_id
-            state.note_rowid(None if rowid == NO_ROWID else rowid)
+            state.record_rowid(None if rowid == NO_ROWID else rowid)
 
     def forget(self) -> None:
         """Make the state unknown, if the script has writes."""

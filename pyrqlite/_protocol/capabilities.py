@@ -54,14 +54,14 @@ class Capabilities:
         with_lock(self)
         self._derive()
 
-    def note_header(self, header: str) -> None:
+    def read_header(self, header: str) -> None:
         """Learn from the header X-Rqlite-Version of an answer."""
         with self._lock:
             self.rqlite_version = _older(self.rqlite_version, header)
             self._derive()
             self.headers.add(header)
 
-    def note_result(self, result: Result) -> None:
+    def record_result(self, result: Result) -> None:
         """Learn from the result of CAPABILITIES_QUERY."""
         [[version, self.encoding, overridden]] = result.check().values
         with self._lock:

@@ -141,7 +141,7 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
         if verb == "EXPLAIN":  # SQLite applies some PRAGMAs even if it only explains them
             script.skipped.append(range(start, position))
         elif verb in ("ATTACH", "CREATE", "PRAGMA"):
-            _note(script, text[start:position].decode(), range(start, position))
+            _record(script, text[start:position].decode(), range(start, position))
         own = _ABOUT_OWN_TABLE.match(text, start, position)
         if own is not None and own[1].decode() in script.tables:
             follows = script.skipped and script.skipped[-1].stop == start
@@ -177,7 +177,7 @@ def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
     return opened
 
 
-def _note(script: ScriptFile, sql: str, place: range) -> None:
+def _record(script: ScriptFile, sql: str, place: range) -> None:
     statement = parse(sql)
     if statement.verb != "PRAGMA":
         refuse(statement)

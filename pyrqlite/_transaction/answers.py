@@ -19,7 +19,7 @@ def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool 
         check_version(session, version, is_of_leader=is_of_leader)
         log.schema.confirm()
         # This is the only trace of DDL by a program without the driver.
-        if log.schema.note_version(version):
+        if log.schema.add_version(version):
             log.read_set.doubt_all(only_repeatable=True)
     return session.database.clock.read(clock)
 

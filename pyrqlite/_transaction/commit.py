@@ -9,7 +9,7 @@ from pyrqlite._database import tickets
 from pyrqlite._database.locks import Lock
 from pyrqlite._database.schema import (
     expected_definitions,
-    note_schema_change,
+    expire_after_ddl,
 )
 from pyrqlite._database.send_write import (
     LockedError,
@@ -29,7 +29,7 @@ from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import Reliance
-from pyrqlite._transaction.rowids import needs_reset, note_rowids
+from pyrqlite._transaction.rowids import needs_reset, resolve_rowids
 from pyrqlite._transaction.steps import Step, Write, results_by_write
 from pyrqlite._transaction.validate import has_doubts, too_busy, validate
 from pyrqlite._transaction.workspace import Workspace
@@ -73,7 +73,7 @@ class Commit:
             return
         results = yield from self._apply_and_unlock()
         if self._log.changes_schema:
-            yield from note_schema_change(self._session)
+            yield from expire_after_ddl(self._session)
         # Last, since a filter may make its warning an error.
         _compare_counts(self._log, results)
 
@@ -165,7 +165,7 @@ class Commit:
             raise failure
         raise_violation(answer.results[-1].error or "")
         check_all(answer.results)
-        note_rowids(log.writes, answer.results)
+        resolve_rowids(log.writes, answer.results)
         return answer.results
 
     def _expected_definitions(self) -> Fingerprint | None:

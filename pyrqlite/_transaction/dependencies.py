@@ -45,18 +45,18 @@ class Dependencies:
         elif schema and schema.enforces_foreign_keys and cover.columns in layout.keys:
             read_set.rely_on(step, existence_of(layout, cover), Reliance.ASSUMED)  # of a parent
 
-    def note_loaded(self, step: CoverStep) -> None:
-        """Note that the next result from its table may show this cover."""
+    def add_loaded(self, step: CoverStep) -> None:
+        """Record that the next result from its table may show this cover."""
         if not step.is_shown:
             self._unshown[step.cover.table][step] = None
 
     # Results
 
-    def note_sources(self, table: str, sources: Iterable[str]) -> None:
-        """Note that rows of other tables may have gone into a table."""
+    def add_sources(self, table: str, sources: Iterable[str]) -> None:
+        """Record that rows of other tables may have gone into a table."""
         self._sources[table].update(sources)
 
-    def note_result(self, step: Step, attempt: Attempt) -> None:
+    def record_result(self, step: Step, attempt: Attempt) -> None:
         """Have the commit validate what a result rests on."""
         assert step.binding is not None
         step.binding.tables = frozenset(attempt.read | attempt.checked)
@@ -64,18 +64,18 @@ class Dependencies:
             self._rely_on(step, existence)
         elif tables := self._shown_tables(step, attempt):
             self._show(step, tables)
-        self.note_effect(attempt)
+        self.add_effect(attempt)
 
-    def note_effect(self, attempt: Attempt) -> None:
-        """Note where a write may have put what it has read."""
+    def add_effect(self, attempt: Attempt) -> None:
+        """Record where a write may have put what it has read."""
         plan = attempt.plan
         if not plan.is_direct or plan.may_replace or len(attempt.read) > 1:
             for layout in plan.written:
-                self.note_sources(layout.name, attempt.read)
+                self.add_sources(layout.name, attempt.read)
                 if layout is not plan.target or plan.shows is not Shows.EXISTENCE:
                     self._with_uncertain_keys.add(layout.name)
 
-    def note_undone(self, step: Step) -> None:
+    def show_undone(self, step: Step) -> None:
         """Validate all that could make an undone write fail: the commit does not run it."""
         if step.is_local and step.binding is not None and step.binding.plan.target:
             self._show(step, self._with_sources(step.binding.tables))

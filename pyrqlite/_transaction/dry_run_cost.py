@@ -24,8 +24,8 @@ class DryRunCost:
         self._cause = ""  # of the next dry run
         self._first_writes: dict[str, str] = {}  # for each table, the cause that has made it stale
 
-    def note_cause(self, statement: str, reason: object, access: Access) -> None:
-        """Note why a statement needs a dry run."""
+    def set_cause(self, statement: str, reason: object, access: Access) -> None:
+        """Record why a statement needs a dry run."""
         cause = f"{statement[:500]!r} needs one, because {reason}"
         earlier = {self._first_writes.get(table, cause) for table in access.tables} - {cause}
         self._cause = f"{cause}. Before that, {min(earlier)}" if earlier else cause

@@ -146,7 +146,7 @@ class FetchedCovers:
         if self.read_options is not None and covers and not self._avoids_follower:
             results = yield from ask_follower(session, items, self.read_options)
             if results is not None:
-                self._log.note_follower_read()
+                self._log.mark_follower_read()
                 return results, False
         send = partial(send_query, session)
         # Without a version table, the clock would fail the fetch too.

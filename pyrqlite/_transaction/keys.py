@@ -48,7 +48,7 @@ def choose_keys(
     if session.is_pipelined:  # nobody is told the keys
         keyed = with_next_key(plan, rows)
         if keyed.unkeyed is not None:
-            transaction.log.keys.note_after_reserved(fold(table.name))
+            transaction.log.keys.add_after_reserved(fold(table.name))
         return keyed
     if not (takes_keys_of_sqlite(session) or follows_ddl):
         if table.autoincrement and _reads_sequences(plan):  # it would see its own reservation
@@ -62,7 +62,7 @@ def choose_keys(
 
 
 def assume_free(session: Session, transaction: Transaction, plan: WritePlan, keys: range) -> None:
-    """Note that an INSERT rests on the keys that the driver has chosen. A writer without the lock may take them."""
+    """Let an INSERT rest on the keys that the driver has chosen. A writer without the lock may take them."""
     assert plan.keys is not None
     log = transaction.log
     cover, regions = cover_of_keys(plan.keys.table, keys)
@@ -159,7 +159,7 @@ def _key_of_sqlite(
             may_reserve = ROW_KEYS in schema.tables and own.are_known(name)
             if _is_intact(transaction, table) and not (table.autoincrement or may_reserve):
                 return None  # the workspace finds it without a dry run
-            transaction.dry_runs.note_cause(
+            transaction.dry_runs.set_cause(
                 f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
             )
             results = (yield from transaction.run_after_writes(request.items)).results

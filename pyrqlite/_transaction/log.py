@@ -123,8 +123,8 @@ class Log:
         """Let the commit fail if any row violates a foreign key."""
         self.checks_keys = True
 
-    def note_follower_read(self) -> None:
-        """Note that another node than the leader may have answered a read."""
+    def mark_follower_read(self) -> None:
+        """Record that another node than the leader may have answered a read."""
         self.has_read_follower = True
 
     def keep_all(self) -> None:
@@ -183,7 +183,7 @@ class Log:
             step.is_void = True
 
     def assume(self, step: Step, regions: Iterable[Region]) -> None:
-        """Note that a write succeeds at the time of this step, and as long as these regions do not change."""
+        """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
         self.read_set.add(step, regions, Reliance.ASSUMED)
 
     def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
@@ -194,16 +194,16 @@ class Log:
         """Leave the next write out of dry runs."""
         self.deferred.add(write)
 
-    def note_told(self, rowcount: int) -> None:
-        """Note the count that the program is told of the last write."""
+    def set_rowcount(self, rowcount: int) -> None:
+        """Record the count that the program is told of the last write."""
         self.writes[-1].rowcount = rowcount
 
-    def note_rowid(self, rowid: PendingRowid | None) -> None:
-        """Note the rowid of the last write, if it is not known yet."""
+    def record_rowid(self, rowid: PendingRowid | None) -> None:
+        """Record the rowid of the last write, if it is not known yet."""
         self.writes[-1].rowid = rowid
 
-    def note_provisional(self, plan: Plan) -> None:
-        """Note where the last write, which had this plan, has stored provisional values."""
+    def add_provisional(self, plan: Plan) -> None:
+        """Record where the last write, which had this plan, has stored provisional values."""
         write = self.writes[-1]
         has_read_no_clock = write.is_local and write.binding and not write.binding.readings
         if self.provisional or (write.is_volatile and not has_read_no_clock):

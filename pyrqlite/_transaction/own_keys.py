@@ -49,12 +49,12 @@ class OwnKeys:
         """Return when the keys of a table were first looked at. At the first call that is `now`."""
         return self._times.setdefault(table, now)
 
-    def note_after_reserved(self, table: str) -> None:
-        """Note a write whose key the server finds after all reserved ones."""
+    def add_after_reserved(self, table: str) -> None:
+        """Record a write whose key the server finds after all reserved ones."""
         self.after_reserved.add(table)
 
     def add(self, changes: KeyChanges, write_set: frozenset[Region]) -> None:
-        """Note a write."""
+        """Record a write."""
         self._unknown |= changes.unknown
         self._ever_unknown |= changes.unknown
         if (table := changes.table) is not None:

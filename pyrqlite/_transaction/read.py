@@ -111,7 +111,7 @@ class _Read:
         try:
             return (yield from self._in_sandbox(options))
         except NeedsServer as reason:
-            transaction.dry_runs.note_cause(prepared.original.text, reason, self._access)
+            transaction.dry_runs.set_cause(prepared.original.text, reason, self._access)
         return (yield from self._in_dry_run(options))
 
     def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
@@ -263,7 +263,7 @@ class _Read:
         keys = results[self._keys].values if results and self._keys is not None else ()
         log.add_read(step, keys, is_partial=not (self._is_serializable or is_whole))
         if snapshot.times is not None:
-            log.read_set.note_file(snapshot.times)
+            log.read_set.add_file_versions(snapshot.times)
         return step
 
     def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
@@ -294,7 +294,7 @@ def _read_stored(
         return (yield from reader(session, query, options, snapshot))
     finally:
         if snapshot.answered and not options.read_kind.led:
-            log.note_follower_read()
+            log.mark_follower_read()
         if count and snapshot.results:
             # A local file answers no probe.
             probed = snapshot.results[count] if snapshot.answered and probe else None
@@ -329,9 +329,7 @@ def read_plain_in(
         transaction.log.writes and sees_writes(statement)
     )
     if is_changed:
-        transaction.dry_runs.note_cause(
-            statement.text, "only the server can answer it", ONLY_SCHEMA
-        )
+        transaction.dry_runs.set_cause(statement.text, "only the server can answer it", ONLY_SCHEMA)
         run = partial(_after_writes, transaction)
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)

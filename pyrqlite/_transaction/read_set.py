@@ -114,14 +114,14 @@ class ReadSet:
         """Return those of these regions that a step does not have yet."""
         return [region for region in regions if step not in self._readers.get(region, ())]
 
-    def note_file(self, times: Mapping[str, int]) -> None:
+    def add_file_versions(self, times: Mapping[str, int]) -> None:
         """Have the commit assert the versions that a local file has shown."""
         for name, version in times.items():
             if name != ANYTHING:
                 self.in_file.setdefault(Region(name), version)
 
     def forget_file(self) -> None:
-        """Note that the reads of a local file run again at the leader."""
+        """Record that the reads of a local file run again at the leader."""
         self.in_file = {}
 
     def merge(self, step: Step) -> None:
@@ -159,7 +159,7 @@ class ReadSet:
                 self._doubted[reliance][step] = None
 
     def settle(self, steps: Iterable[Step], time: int) -> None:
-        """Note that these steps have run again at the time of the last `advance`."""
+        """Record that these steps have run again at the time of the last `advance`."""
         now = _clock.now()
         for step in steps:
             step.time, step.seen_at = time, now
@@ -167,7 +167,7 @@ class ReadSet:
                 each.pop(step, None)
 
     def settle_assumed(self, time: int) -> None:
-        """Note that all writes have succeeded in a dry run at the time of the last `advance`."""
+        """Record that all writes have succeeded in a dry run at the time of the last `advance`."""
         _, assumed, shown = self._doubted
         steps = (step for step in assumed if step.follows_writes and not step.is_local)
         self.settle([step for step in steps if step not in shown], time)

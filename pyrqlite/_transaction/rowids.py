@@ -32,11 +32,11 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
 
 
 def needs_reset(writes: Sequence[Write]) -> bool:
-    """Return whether a commit has to begin with `set_rowid`, for `note_rowids`."""
+    """Return whether a commit has to begin with `set_rowid`, for `resolve_rowids`."""
     return any(write.rowid is not None and write.rowid.is_ambiguous for write in writes)
 
 
-def note_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
+def resolve_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
     """Resolve the rowids that the results of a commit show."""
     if results[0].rows_affected < 0:
         return  # the answer was lost

@@ -176,7 +176,7 @@ def _execute(
     outcome = yield from resolve_violation(session, transaction, statement, flow)
     if kind is StatementKind.WRITE and rows:
         _infer_state(transaction, planned, len(rows), outcome)
-    _note_told(transaction, earlier_writes, outcome)
+    _set_rowcount(transaction, earlier_writes, outcome)
     return outcome
 
 
@@ -200,16 +200,16 @@ def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome:
     if not outcome.is_complete:
         outcome.infer_changes(counts, runs)
         outcome.infer_rowid(counts)
-    transaction.log.note_rowid(outcome.pending_rowid)
+    transaction.log.record_rowid(outcome.pending_rowid)
     if outcome.pending_rowid is not None:
         count_up_rowid(transaction.log.writes, write.appended_table, outcome.rowcount)
 
 
-def _note_told(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:
+def _set_rowcount(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:
     """Record the outcome of a write, wherever it came from. `executemany` without rows adds no write."""
     log = transaction.log
     if len(log.writes) > earlier_writes and log.writes[-1].has_result:
-        log.note_told(outcome.rowcount)
+        log.set_rowcount(outcome.rowcount)
 
 
 def _lock_first(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:

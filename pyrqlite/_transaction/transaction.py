@@ -49,7 +49,7 @@ from pyrqlite.errors import (
     RowcountWarning,
     SerializationError,
 )
-from pyrqlite.events import note_commit
+from pyrqlite.events import record_commit
 
 T = TypeVar("T")
 
@@ -170,8 +170,8 @@ class Transaction:
         try:
             result = yield from flow
         except SerializationError as error:
-            note_commit(1)
-            self._note_conflict(error)
+            record_commit(1)
+            self._remember_conflict(error)
             yield from self.abort(error)
             raise
         else:
@@ -190,16 +190,16 @@ class Transaction:
             yield from commit.run()
         except SerializationError as error:
             is_lost = True
-            self._note_conflict(error)
+            self._remember_conflict(error)
             yield from self.lock.release()
             raise
         finally:
             self.discard()
             self.conflicts = commit.conflicts or int(is_lost)
-            note_commit(self.conflicts)
+            record_commit(self.conflicts)
         self._session.has_conflicted = self._session.has_failed_write = False
 
-    def _note_conflict(self, error: SerializationError) -> None:
+    def _remember_conflict(self, error: SerializationError) -> None:
         """Let the next transaction read at the leader, and lock what this one had a conflict about."""
         session = self._session
         session.has_conflicted = True
@@ -218,7 +218,7 @@ class Transaction:
         It sends nothing, so a cancelled task can call it. `release_locks` then lets other processes go on.
         """
         if isinstance(self.error, SerializationError):
-            self._note_conflict(self.error)
+            self._remember_conflict(self.error)
         elif self.log.has_used_data:  # it was the next one; a pool's ping is not
             self._session.has_conflicted = self._session.has_failed_write = False
         self.discard()
@@ -277,7 +277,7 @@ class Transaction:
         with self._failing_if_interrupted():
             undone = self.log.rollback_to(name)
             if self.workspace is not None:
-                self.workspace.note_undone(undone)
+                self.workspace.show_undone(undone)
             self.schema = self._earlier_schema = None
             if (ddl := self.log.last_ddl) is not None:
                 self.schema = ddl.schema_after

@@ -47,14 +47,14 @@ class UsedSchema:
                 definition_of(old, name) != definition_of(new, name) for name in names
             )
 
-    def note_version(self, version: int) -> bool:
+    def add_version(self, version: int) -> bool:
         """Take the `schema_version` of an answer. Return whether earlier answers had only other ones."""
         is_new = bool(self._versions) and version not in self._versions
         self._versions.add(version)
         return is_new
 
     def confirm(self) -> None:
-        """Note that the cached schema was compared with that of a node, or loaded, during the transaction."""
+        """Record that the cached schema was compared with that of a node, or loaded, during the transaction."""
         self.is_confirmed = True
 
     def check(self) -> None:

@@ -133,18 +133,18 @@ class Workspace:
         """Take the step that has just run as the last one of the log, and have the commit validate its result."""
         if attempt is not None:
             step.told = Digest.of(attempt.told, step.is_ordered)
-            self._dependencies.note_result(step, attempt)
+            self._dependencies.record_result(step, attempt)
         # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
         if self._extra in (step, False) and self._applied == len(self._log.steps) - 1:
             is_in_sandbox = self._extra is step or not isinstance(step, Write)
             self._applied += is_in_sandbox
             self._extra = False
 
-    def note_undone(self, steps: Iterable[Step]) -> None:
+    def show_undone(self, steps: Iterable[Step]) -> None:
         """Have the commit validate what the success of undone writes has shown."""
         if self._log.isolation is Isolation.SERIALIZABLE:
             for step in steps:
-                self._dependencies.note_undone(step)
+                self._dependencies.show_undone(step)
 
     # The schema after DDL
 
@@ -182,7 +182,7 @@ class Workspace:
         assert isinstance(write.definition, Statement)
         effect = sandbox.define(write.definition, is_accepted=is_accepted)
         for name in effect.made:
-            self._dependencies.note_sources(name, effect.used)
+            self._dependencies.add_sources(name, effect.used)
 
     # Validation
 
@@ -278,7 +278,7 @@ class Workspace:
                 raise step.failure(str(attempt.error))
             if not step.seal().matches(attempt.told):
                 raise step.conflict()
-            self._dependencies.note_result(step, attempt)
+            self._dependencies.record_result(step, attempt)
             self._work += len(binding.rows)
             return True
         assert isinstance(step, Write)
@@ -298,7 +298,7 @@ class Workspace:
         if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
             self._extra = False
             raise NeedsServer("it fails here, but the transaction has accepted it")
-        self._dependencies.note_effect(attempt)
+        self._dependencies.add_effect(attempt)
         self._work += len(rows)
         self._applied_rows += len(rows)
         return self._applied_rows == len(binding.rows)
@@ -332,7 +332,7 @@ class Workspace:
             raise _Missing
         step = self.covers.steps[cover]
         self._loading = None if sandbox.load(cover, step.rows) else (binding, cover)
-        self._dependencies.note_loaded(step)
+        self._dependencies.add_loaded(step)
         self._work += len(step.rows)
         if self._loading:
             raise _Missing

@@ -67,7 +67,7 @@ def write_in(
         raise failure
     if keyed.keys:
         assume_free(session, transaction, plan, keyed.keys)
-    transaction.log.note_provisional(plan)
+    transaction.log.add_provisional(plan)
     if 0 <= outcome.rowcount < len(rows):
         yield from transaction.check_consistent()
     return outcome
@@ -118,7 +118,7 @@ def _attempt(
                 )
             return (yield from define_locally(session, transaction, write, prepared))
         except NeedsServer as reason:
-            transaction.dry_runs.note_cause(write.statement, reason, write.access)
+            transaction.dry_runs.set_cause(write.statement, reason, write.access)
     return (yield from _run_write(session, transaction, write, prepared, options, keyed))
 
 

@@ -125,7 +125,7 @@ class AsyncConnection(BaseConnection[R]):
         except Error:
             raise
         except BaseException:
-            self._note_interruption()
+            self._record_interruption()
             raise
         finally:
             with self._lock:

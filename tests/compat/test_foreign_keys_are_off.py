@@ -236,8 +236,8 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 
 def test_the_time_of_a_write_with_keys_off_is_known() -> None:
     # By this time a later read finds out whether its node has the write.
-    note = versions.check_and_note(frozenset(), {}, 7, None)
+    note = versions.check_and_record(frozenset(), {}, 7, None)
     items = write_request([note])
     done, failed = (Result(None, [], [], None, 0, error) for error in (None, "failed"))
-    assert versions.noted_time(items, [done] * len(items)) == 7
-    assert versions.noted_time(items, [failed] * (len(items) - 1) + [done]) == 0
+    assert versions.written_time(items, [done] * len(items)) == 7
+    assert versions.written_time(items, [failed] * (len(items) - 1) + [done]) == 0

@@ -51,7 +51,7 @@ def invalidated(counts: str | None) -> Reply:
 def prepared(tries: int = 3, **options: Any) -> EngineSession:
     """A session whose cluster has the table already, and knows the generation."""
     made = session(**options)
-    made.database.idempotency_keys.note_generation(1)
+    made.database.idempotency_keys.set_generation(1)
     made.cluster.once = tenacity.Retrying(
         stop=tenacity.stop_after_attempt(tries),
         wait=tenacity.wait_fixed(7),

@@ -148,7 +148,7 @@ def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> No
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
-    connection.session.database.clock.note(2**60)
+    connection.session.database.clock.record(2**60)
     assert query(connection, "SELECT count(*) FROM t") == [(1,)]
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
 

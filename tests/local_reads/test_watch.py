@@ -168,13 +168,13 @@ def test_times_that_go_back(connect: Connect) -> None:
     )
     watch.names = frozenset({"*", "t*"})
     for everything, table in [(5, 9), (5, 9), (5, 8), (4, 8)]:
-        watch.note("node", {"*": everything, "t*": table})
+        watch.record("node", {"*": everything, "t*": table})
     assert is_fresh == [True, True, False]
 
 
 def test_a_leader_that_lacks_the_change_is_asked_again(connect: Connect) -> None:
     connection = connect()
-    connection.session.database.clock.note(2**60)
+    connection.session.database.clock.record(2**60)
     sent = counting(connection)
     next(connection.watch(QUERY, (1,)))
     assert any("level=linearizable" in request.target for request in sent.requests)

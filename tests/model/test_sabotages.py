@@ -132,7 +132,7 @@ SABOTAGES = {
         history("serializable", f"0 {RAISE}", "0 commit"),
     ),
     "known is known": Sabotage(
-        "_database.outcome.ConnectionState.note",
+        "_database.outcome.ConnectionState.record",
         lambda state, _: state.forget(),
         history("serializable", "0 add", f"0 {ROWID}"),
     ),
@@ -177,7 +177,7 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         tuple(Step(0, "execute", sql) for sql in texts),
         ("autocommit",),
     )
-    with Sabotage("_database.outcome.ConnectionState.note", returns(None), program).applied():
+    with Sabotage("_database.outcome.ConnectionState.record", returns(None), program).applied():
         difference = checker.difference(program)
         assert difference
         source = checker.report(program, difference)

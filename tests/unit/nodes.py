@@ -204,7 +204,7 @@ def session(schema: Schema | None = None, **given: Any) -> EngineSession:
     made.database.capabilities = Capabilities((10, 2, 7), (3, 53, 0), "UTF-8")
     made.cluster.next_update = float("inf")
     made.database.schema_cache.put(schema)
-    made.database.idempotency_keys.note_generation(1)  # as after a first write
+    made.database.idempotency_keys.set_generation(1)  # as after a first write
     return made
 
 

@@ -72,13 +72,13 @@ class FileFreshness:
         """Whether nothing has happened since then that makes the latest known time too early."""
         return self._asked_in == self.state
 
-    def note_clock(self, state: tuple[int, int], asked_at: float, database: int) -> None:
-        """Note that the leader was asked for its clock at this time by monotonic(), in this `state`."""
+    def record_clock(self, state: tuple[int, int], asked_at: float, database: int) -> None:
+        """Record that the leader was asked for its clock at this time by monotonic(), in this `state`."""
         self.database, self._asked_in = database, state
         self._valid_until, self._retry_at = asked_at + CLOCK_SECONDS, 0.0
 
-    def note_write(self, *, knows_time: bool) -> None:
-        """Note that this process has written something. The other users of the file never know at what time."""
+    def record_write(self, *, knows_time: bool) -> None:
+        """Record that this process has written something. The other users of the file never know at what time."""
         for each in [*_in_use]:
             if each._path == self._path and not (knows_time and each is self):
                 with each._lock:

@@ -233,9 +233,9 @@ class NodeFile:
         connection.execute("PRAGMA query_only = 1")
         connection.set_progress_handler(lambda: monotonic() > self._until, _STEPS)
         # It is called when SQLite compiles a statement, as it does again after the schema has changed.
-        connection.set_authorizer(self._note_access)
+        connection.set_authorizer(self._record_access)
 
-    def _note_access(self, *access: Any) -> int:
+    def _record_access(self, *access: Any) -> int:
         self._accesses.append(access)
         return 0  # SQLITE_OK
 

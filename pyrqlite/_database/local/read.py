@@ -83,7 +83,7 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
     if local is not None and local.file is not None and options.level in (None, "weak"):
         times = local.file.times([ANYTHING, versions.DATABASE])
         if times is not None and local.is_same and times[versions.DATABASE] == local.database:
-            clock.note(times[ANYTHING])
+            clock.record(times[ANYTHING])
         elif local.file.answers:  # nobody knows the latest time that the file has shown
             options = options.replace(level="linearizable")
     if options.read_kind.led:
@@ -128,8 +128,8 @@ def _ask_clock(session: Session, local: FileFreshness) -> Flow[None]:
         return
     if time < latest:
         return  # another program has loaded a backup: until the next write, an old file looks newer
-    session.database.clock.note(time)
-    local.note_clock(state, asked_at, number)
+    session.database.clock.record(time)
+    local.record_clock(state, asked_at, number)
 
 
 def _leader_clock(session: Session) -> Flow[tuple[int, int]]:
@@ -141,7 +141,7 @@ def _leader_clock(session: Session) -> Flow[tuple[int, int]]:
         )
         number, time = answer.results[0].check().values[0]
         if asked:
-            capabilities.note_result(answer.results[1])
+            capabilities.record_result(answer.results[1])
         if number:
             break
         naming = versions.name_database(secrets.randbits(53) + 1)

@@ -190,7 +190,7 @@ class _Comparison:
         tables = find_tables(self._connection, names)
         schema = TableReport(SCHEMA.name)
         # After this, each node has applied the log as far as the tables' definitions.
-        self._note(SCHEMA, schema, self._read_copies(schema, SCHEMA.rows(None, None)))
+        self._record(SCHEMA, schema, self._read_copies(schema, SCHEMA.rows(None, None)))
         for member in self._report.compared:
             member.problem = schema.problems.get(member.id)
         wanted = {table.name for table in tables}
@@ -219,7 +219,7 @@ class _Comparison:
             first = next(iter(found.values()), [])
             report.rows += len(first)
             if not all(_are_same(first, rows) for rows in found.values()):
-                self._note(table, report, self._read_copies(report, query))
+                self._record(table, report, self._read_copies(report, query))
             if end is None:
                 return
             after = end
@@ -236,9 +236,9 @@ class _Comparison:
             for at, row in enumerate(rows):
                 seen[repr(row)] += 1
                 rows[at] = (repr(row), seen[repr(row)], *row)
-        self._note(dataclasses.replace(table, order=("content", "number")), report, found)
+        self._record(dataclasses.replace(table, order=("content", "number")), report, found)
 
-    def _note(
+    def _record(
         self, table: ComparedTable, report: TableReport, found: dict[str, ComparedRows]
     ) -> None:
         """Add the rows that differ to the report."""
@@ -267,7 +267,7 @@ class _Comparison:
 
     @contextmanager
     def _failures_of(self, member: ComparedNode, report: TableReport) -> Iterator[None]:
-        """Note why a node, or only its table, cannot be read, and go on without it."""
+        """Record why a node, or only its table, cannot be read, and go on without it."""
         try:
             yield
         except _LateError as error:

@@ -128,7 +128,7 @@ def told(kind: Sent, *answers: Answering, host: str = "a,b") -> Told:
     """A request of this kind, by the flow that sends such, whose answers are these, and success behind them."""
     nodes = Nodes(*answers, *[OK] * 8)
     made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
-    made.database.idempotency_keys.note_generation(1)
+    made.database.idempotency_keys.set_generation(1)
     flow: Any
     if kind is None:
         nodes = Nodes(*answers, *[results({}, {"rows_affected": 1}, {})] * 8)

@@ -23,7 +23,7 @@ def by(server: str, clock: int | None = None) -> Reply:
 
 
 def write(writer: EngineSession) -> EngineSession:
-    Nodes(by("one")).play(send_repeatable(writer, [versions.check_and_note((), {}, 100)]))
+    Nodes(by("one")).play(send_repeatable(writer, [versions.check_and_record((), {}, 100)]))
     return writer
 
 
@@ -68,6 +68,6 @@ def test_clock_that_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_leader_that_needs_long_to_apply_its_log() -> None:
     own = session()
-    own.database.note_write(None)
+    own.database.record_write(None)
     late = failed_request("index 9: timeout waiting for fsm")
     assert read(own, late, by("one", 100)) == [LINEARIZABLE, ("strong", 2)]
