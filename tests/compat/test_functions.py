@@ -167,7 +167,8 @@ def test_the_commit_validates_the_rows(
     [name] = connection.execute("SELECT shout(name) FROM customer WHERE id = '6f1e'").fetchone()
     connection.execute("INSERT INTO empty VALUES (?)", (name,))
     with closing(pyrqlite.connect(server.url, autocommit=True)) as other:
-        other.execute("UPDATE customer SET name = 'other' WHERE id = ?", (changed,))
+        sql = "UPDATE customer SET name = 'other' WHERE id = ?"
+        other.execute(sql, (changed,), queue=True, wait=True)  # it ignores the lock
     if conflicts:
         with pytest.raises(pyrqlite.SerializationError):
             connection.commit()

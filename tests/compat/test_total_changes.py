@@ -42,7 +42,8 @@ def test_a_conflict_is_not_seen(
     def commit_late(transaction: Transaction) -> Any:
         monkeypatch.undo()
         with closing(pyrqlite.connect(server.url, autocommit=True)) as other:
-            other.execute("DELETE FROM sale WHERE number = 2")
+            # A queued write ignores the lock.
+            other.execute("DELETE FROM sale WHERE number = 2", queue=True, wait=True)
         return transaction._commit()
 
     connection.execute(AUDIT)

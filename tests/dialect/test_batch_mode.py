@@ -144,7 +144,9 @@ def test_it_copies_once_beside_a_writer(
                     table.drop_column(column)
             execute(connection, "UPDATE version SET v = 'b' WHERE v = 'a'")
             connection.commit()
-        assert (traffic.count("INSERT INTO _alembic_tmp_"), traffic.locks) == (2, 0)
+        assert traffic.count("INSERT INTO _alembic_tmp_") == 2
+        # With the interface of `sqlite3`, each transaction that writes has the lock.
+        assert not traffic.locks or connection.engine.url.drivername == "sqlite+rqlite"
         found = contents(connection)
         assert (len(found[TABLE]), found["order"]) == (2 + traffic.inserts, [(1, "a")])
 

@@ -252,13 +252,13 @@ def test_total_changes_counts_triggers_as_in_sqlite3(
     connection = connect(isolation_level="DEFERRED")
     connection.execute("INSERT INTO doc VALUES ('a', 1)")
     assert query(connection, "SELECT last_insert_rowid(), total_changes()") == [(1, 3)]
-    if is_raced:
-        other.execute("INSERT INTO user VALUES (3, 'cy', 0)")
+    if is_raced:  # a queued write ignores the lock
+        other.execute("INSERT INTO user VALUES (3, 'cy', 0)", queue=True, wait=True)
         with pytest.raises(SerializationError):
             connection.commit()
         connection.rollback()
     else:
-        other.execute("UPDATE user SET n = 2")
+        other.execute("UPDATE user SET n = 2", queue=True, wait=True)
         connection.commit()
 
 
