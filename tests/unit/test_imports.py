@@ -180,6 +180,8 @@ KNOWN_SEARCHES = {
     "pyrqlite/_database/dry_run.py": 1,
     # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
     "django_rqlite/bindings.py": 5,
+    # So are these. They only choose whether to lock: after a wrong guess the commit is validated all the same.
+    "django_rqlite/own_blocks.py": 3,
     # Django's introspection parses definitions itself, and needs them shorter.
     "django_rqlite/introspection.py": 1,
 }
