@@ -222,6 +222,11 @@ def next_key(table: Table) -> str:
     return f"max({_largest_key(table)} + 1, coalesce(({reserved}), 0))"
 
 
+def key_past_reserved(table: Table) -> str:
+    """Like `next_key`, but NULL if SQLite's own keys meet no reserved one. They leave no gap for a skipped row."""
+    return f"nullif({next_key(table)}, {_largest_key(table)} + 1)"
+
+
 def last_keys(table: Table, *, has_reservations: bool = True) -> str:
     """Return the query for the largest key of a table, and the last reserved one or NULL."""
     if table.autoincrement:

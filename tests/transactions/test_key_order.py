@@ -194,9 +194,25 @@ def test_an_upsert_does_not_update_the_row_that_took_its_key(
     with closing(pyrqlite.sqlite3.connect(server.url)) as one:
         with pytest.raises(pyrqlite.IntegrityError):
             one.execute("INSERT INTO u (name) VALUES ('first')")
-        other.execute("INSERT INTO u (name) VALUES ('other')")
+        # A queued write ignores the lock.
+        other.execute("INSERT INTO u (name) VALUES ('other')", queue=True, wait=True)
         with suppress(pyrqlite.SerializationError), one:
             one.execute(
                 "INSERT INTO u (name) VALUES ('one') ON CONFLICT (id) DO UPDATE SET name = 'lost'"
             )
     assert other.execute("SELECT name FROM u WHERE id = 2").fetchall() == [("other",)]
+
+
+def test_a_skipped_row_leaves_no_gap_without_reserved_keys(
+    connect: Connect, other: Connection, outbox: str
+) -> None:
+    with connect() as elsewhere:
+        elsewhere.execute("INSERT INTO u (name) VALUES ('reserves keys of another table')")
+    sql, rows = "INSERT OR IGNORE INTO outbox (n) VALUES (?)", [(1,), (1,), (2,)]
+    other.executemany(sql, rows)
+    with closing(sqlite3.connect(":memory:")) as plain:
+        plain.execute(outbox)
+        plain.executemany(sql, rows)
+        assert (
+            query(other, "SELECT * FROM outbox") == plain.execute("SELECT * FROM outbox").fetchall()
+        )

@@ -23,7 +23,7 @@ from pyrqlite._plan.cascades import (
     may_remove_parent,
 )
 from pyrqlite._plan.footprint import footprint, reach
-from pyrqlite._plan.row_keys import SEQUENCES, UnkeyedInsert, with_key
+from pyrqlite._plan.row_keys import SEQUENCES, UnkeyedInsert, key_past_reserved, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -157,7 +157,7 @@ def pack(
     """
     first = later = statement
     if unkeyed is not None:
-        first = with_key(statement, unkeyed.place, _counting_up(unkeyed.next_key))
+        first = with_key(statement, unkeyed.place, _counting_up(key_past_reserved(unkeyed.table)))
         # Once a row is above the reserved keys, SQLite's own keys are too.
         later = first if unkeyed.may_skip_rows else statement
     statements: list[list[Any]] = []
