@@ -27,6 +27,13 @@ WRITES: dict[str, Callable[[Connection], Any]] = {
 }
 
 
+@pytest.fixture(autouse=True)
+def no_trusted_names(other: Connection) -> None:
+    """A connection that an earlier test has left open keeps what the process knows of the server."""
+    other.session.database.checked_names.clear()
+    other.session.database.recorded_names.clear()
+
+
 @pytest.mark.parametrize("exactly_once", [False, True])
 @pytest.mark.parametrize("way", WRITES)
 def test_only_one_name_wins(way: str, exactly_once: bool, connect: Connect) -> None:
