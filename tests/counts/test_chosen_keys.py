@@ -47,7 +47,8 @@ def test_failed_insert(url: str, other: Connection, level: str, failing: str) ->
         one.execute("BEGIN")
         with pytest.raises(IntegrityError):
             one.execute(failing)
-        other.execute("INSERT INTO job VALUES (2, 'b', 0)")
+        # A queued write ignores the lock.
+        other.execute("INSERT INTO job VALUES (2, 'b', 0)", queue=True, wait=True)
         assert one.execute("UPDATE job SET name = 'c' WHERE id = 2").rowcount == 1
         one.commit()
 
@@ -86,8 +87,9 @@ def test_later_key_was_taken_before_it_was_chosen(url: str, other: Connection, l
         one.commit()
         one.execute("BEGIN")
         taken = (one.execute("INSERT INTO job (name) VALUES ('c')").lastrowid or 0) + 1
-        other.execute("INSERT INTO job VALUES (?, 'theirs', 0)", (taken,))
-        other.execute("INSERT INTO note VALUES (?)", (taken,))
+        # Queued writes ignore the lock.
+        other.execute("INSERT INTO job VALUES (?, 'theirs', 0)", (taken,), queue=True, wait=True)
+        other.execute("INSERT INTO note VALUES (?)", (taken,), queue=True, wait=True)
         query(one, "SELECT * FROM job WHERE id = 1")
         with pytest.raises(SerializationError, match="INSERT INTO job"):  # noqa: PT012
             key = one.execute("INSERT INTO job (name) VALUES ('d')").lastrowid

@@ -177,7 +177,7 @@ class TestExactlyOnce:
     def test_vacuum_which_cannot_be_part_of_a_transaction(self, bank: Bank) -> None:
         proxy = bank.proxy({APPLY: [forward]})
         bank.connect(proxy).execute("VACUUM")
-        assert proxy.count(APPLY) == 1
+        assert proxy.count(APPLY) == 2  # the second releases its lock
 
     @pytest.mark.usefixtures("without_sandbox")
     def test_duplicated_dry_run(self, bank: Bank) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 import pytest
 from sqlalchemy import create_engine, exc, inspect
 
+import pyrqlite
 from pyrqlite import Connection, ProgrammingError
 from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
@@ -28,10 +30,11 @@ WRITES: dict[str, Callable[[Connection], Any]] = {
 
 
 @pytest.fixture(autouse=True)
-def no_trusted_names(other: Connection) -> None:
+def no_trusted_names(server: RunningServer) -> None:
     """A connection that an earlier test has left open keeps what the process knows of the server."""
-    other.session.database.checked_names.clear()
-    other.session.database.recorded_names.clear()
+    with closing(pyrqlite.connect(server.url)) as connection:
+        connection.session.database.checked_names.clear()
+        connection.session.database.recorded_names.clear()
 
 
 @pytest.mark.parametrize("exactly_once", [False, True])
