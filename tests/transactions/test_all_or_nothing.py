@@ -577,7 +577,7 @@ def test_returning_exactly_once_waits_for_its_turn_after_a_conflict(
 
     carried.before = interfere
     assert query(sure, sql) == [(13,)]
-    assert any(b"IGNORE INTO _pyrqlite_queue" in (each.body or b"") for each in carried.requests)
+    assert any(b"IGNORE INTO _pyrqlite_tickets" in (each.body or b"") for each in carried.requests)
 
 
 def test_server_makes_snapshots_after_large_dry_runs(

@@ -230,3 +230,17 @@ def test_a_commit_goes_on_if_a_restore_has_taken_the_queue(
     other.run(send_repeatable(other.session, [f"DROP TABLE {QUEUE}"]))
     holder.commit()
     assert (query(other, "SELECT a FROM t"), gate(other)) == ([(90,)], 0)
+
+
+def test_the_queue_of_an_earlier_driver_is_not_in_the_way(
+    one: Connection, other: Connection
+) -> None:
+    other.execute(
+        "CREATE TABLE _pyrqlite_queue (ticket INTEGER PRIMARY KEY, name TEXT NOT NULL, holder TEXT NOT NULL)"
+    )
+    other.execute("INSERT INTO t(id, a) VALUES (1, 100)")
+    one.execute("BEGIN IMMEDIATE")
+    assert query(one, "SELECT a FROM t WHERE id = 1") == [(100,)]
+    one.execute(ADD)
+    one.commit()
+    assert query(other, "SELECT a FROM t") == [(150,)]

@@ -224,7 +224,7 @@ def test_a_failed_load_keeps_the_drivers_tables(other: Connection, tmp_path: Pat
     ("change", "differs"),
     [
         ("CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE)", True),
-        ("ANALYZE; VACUUM; CREATE TABLE _pyrqlite_queue (ticket)", False),
+        ("ANALYZE; VACUUM; CREATE TABLE _pyrqlite_tickets (ticket)", False),
     ],
 )
 def test_fingerprint_with_foreign_keys(change: str, differs: bool) -> None:

@@ -23,7 +23,7 @@ MARKERS = [
     "pyrqlite:=",
     "pyrqlite:abort",
     "no such table: _pyrqlite_versions",
-    "no such table: _pyrqlite_queue",
+    "no such table: _pyrqlite_tickets",
     "no such column: a",
     "not leader",
     "leadership lost while committing log",

@@ -268,7 +268,7 @@ class TestOthersWhoWait:
         Nodes(results(KEY, WROTE, WAITING, WROTE)).play(commit_open(made))
         made.begin()
         nodes = do(made, UPDATE, nobody_first, TRIED)
-        assert "IGNORE INTO _pyrqlite_queue" in nodes.sent[0].statements[0][0]
+        assert "IGNORE INTO _pyrqlite_tickets" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: EngineSession) -> None:
         made._transaction, made.contended_names = None, frozenset({"t:1"})
@@ -302,7 +302,7 @@ class TestOthersWhoWait:
         assert bool(made.contended_names) is waits
 
     def test_queue_that_somebody_has_dropped(self, made: EngineSession) -> None:
-        gone = {"error": "no such table: _pyrqlite_queue"}
+        gone = {"error": "no such table: _pyrqlite_tickets"}
         created = applied()
         nodes = Nodes(results(KEY, WROTE, gone), created, results(KEY, WROTE, NOBODY_WAITS, WROTE))
         nodes.play(commit_open(made))
