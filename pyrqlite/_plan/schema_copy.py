@@ -28,7 +28,7 @@ class SchemaObject(NamedTuple):
 
 
 class SchemaCopy:
-    """A database in memory. `copy_schema` makes it."""
+    """A private database. `copy_schema` makes it."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self.connection = connection
@@ -86,12 +86,16 @@ class SchemaCopy:
         return len(self._stand_ins)
 
 
-def empty_copy(encoding: str, cached_statements: int = 0) -> SchemaCopy:
-    """Return a database without objects, which reads SQL as the server does."""
+def empty_copy(
+    encoding: str, cached_statements: int = 0, *, is_in_file: bool = False
+) -> SchemaCopy:
+    """Return a database without objects, which reads SQL as the server does. Its file, if any, is temporary."""
     import apsw
 
     # An authorizer is only asked when a statement is compiled, so by default none comes from a cache.
-    connection = apsw.Connection(":memory:", statementcachesize=cached_statements)
+    connection = apsw.Connection(
+        "" if is_in_file else ":memory:", statementcachesize=cached_statements
+    )
     # The SQL comes from the server. It must not reach the client's files.
     connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
     # As on the server, "x" is a text if there is no such column.
@@ -101,9 +105,11 @@ def empty_copy(encoding: str, cached_statements: int = 0) -> SchemaCopy:
     return SchemaCopy(connection)
 
 
-def copy_schema(schema: Schema, encoding: str = "UTF-8", cached_statements: int = 0) -> SchemaCopy:
+def copy_schema(
+    schema: Schema, encoding: str = "UTF-8", cached_statements: int = 0, *, is_in_file: bool = False
+) -> SchemaCopy:
     """Return a database with the schema's objects and no rows. It lacks the triggers of tracked tables."""
-    copy = empty_copy(encoding, cached_statements)
+    copy = empty_copy(encoding, cached_statements, is_in_file=is_in_file)
     copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
     objects = [SchemaObject(*row) for row in json.loads(schema.answers[0])]
     for each in sorted(objects, key=lambda each: each.kind != "table"):

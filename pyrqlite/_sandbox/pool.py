@@ -18,15 +18,15 @@ def _new_pool(encoding: str) -> deque[TransactionSandbox]:
     return deque(maxlen=_MOST_IDLE)
 
 
-def take_sandbox(schema: Schema, encoding: str) -> TransactionSandbox:
-    """Return a sandbox without rows."""
-    idle: deque[TransactionSandbox] = schema.keep(_new_pool, encoding)
+def take_sandbox(schema: Schema, encoding: str, *, is_in_file: bool = False) -> TransactionSandbox:
+    """Return a sandbox without rows. Do not give one back that `is_in_file`: forked processes would share it."""
+    idle: deque[TransactionSandbox] = deque() if is_in_file else schema.keep(_new_pool, encoding)
     try:
         return idle.pop()
     except IndexError:
         from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox  # it imports apsw
 
-        return TransactionSandbox(schema, encoding)
+        return TransactionSandbox(schema, encoding, is_in_file=is_in_file)
 
 
 def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:

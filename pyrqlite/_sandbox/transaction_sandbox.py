@@ -57,8 +57,9 @@ class _SandboxSavepoint(NamedTuple):
 class TransactionSandbox:
     """The sandbox of one transaction at a time. Its SQLite is always in a transaction, which is never committed."""
 
-    def __init__(self, schema: Schema, encoding: str) -> None:
-        copy = copy_schema(schema, encoding, cached_statements=200)
+    def __init__(self, schema: Schema, encoding: str, *, is_in_file: bool = False) -> None:
+        self.is_in_file = is_in_file
+        copy = copy_schema(schema, encoding, cached_statements=200, is_in_file=is_in_file)
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
         self._attempt: Attempt | None = None

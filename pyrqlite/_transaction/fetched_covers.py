@@ -16,7 +16,7 @@ from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.answers import take_probe
 from pyrqlite._transaction.dependencies import Dependencies
-from pyrqlite._transaction.digest import Digest
+from pyrqlite._transaction.digest import Digest, size_of
 from pyrqlite._transaction.fetch import (
     FOR_VALIDATION,
     ask_follower,
@@ -25,6 +25,7 @@ from pyrqlite._transaction.fetch import (
     send_as_one,
     unpack_covers,
 )
+from pyrqlite._transaction.kept_rows import KeptRows
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import CoverStep
@@ -51,6 +52,7 @@ class FetchedCovers:
         self._session, self._log, self._dependencies = session, log, dependencies
         self._schema, self._layouts = schema, layouts_of(schema)
         self.steps: dict[Cover, CoverStep] = {}
+        self.kept = KeptRows()
         self._refused: dict[Cover, str] = {}  # with the reason
         self.scale = 1  # of the limits for fetches
         # The options of the running statement, if a follower may answer its fetches.
@@ -111,9 +113,14 @@ class FetchedCovers:
         return cover in self.steps
 
     def _add(self, cover: Cover, rows: Sequence[Row], time: int) -> None:
-        step = CoverStep("", NO_ACCESS, time=time, is_local=True, cover=cover, rows=rows)
-        self._dependencies.watch(self._layouts[cover.table], step)
+        step = CoverStep("", NO_ACCESS, is_local=True, cover=cover)
+        self._fill(step, rows, time)
         self.steps[cover] = step
+
+    def _fill(self, step: CoverStep, rows: Sequence[Row], time: int) -> None:
+        step.size = size_of(rows)
+        step.rows, step.time = self.kept.keep(rows, step.size), time
+        self._dependencies.watch(self._layouts[step.cover.table], step)
 
     def fetch(self, missing: Sequence[Cover] = ()) -> Flow[None]:
         """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
@@ -196,8 +203,7 @@ class FetchedCovers:
                 self._refused[step.cover], step.is_void = rows, True
                 self.steps.pop(step.cover, None)
             else:
-                step.rows, step.time = rows, time
-                self._dependencies.watch(self._layouts[step.cover.table], step)
+                self._fill(step, rows, time)
 
 
 def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:

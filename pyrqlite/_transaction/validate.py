@@ -32,6 +32,8 @@ _ROUND_OF_ALL = 2
 _MOST_ROUNDS = 30
 # The reads in one request of the first round have results of about so many bytes. Each counts with its text.
 _BYTES_OF_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
+# The answer for a cover is not spooled, and to parse it takes many times its size.
+_WEIGHT_OF_COVER = 4
 
 
 def too_busy() -> SerializationError:
@@ -79,8 +81,10 @@ def validate(
         if workspace is not None and any(step.is_local for step in due):
             covers = workspace.covers
         due += covers.doubted() if covers else ()
-        for part in [due] if number or replays else _parts(due):
-            time = yield from _run_again(session, log, workspace, dict.fromkeys(part), replays)
+        *parts, last = [due] if number else _parts(due, replays)
+        for part in parts:
+            yield from _run_again(session, log, workspace, dict.fromkeys(part), False)
+        time = yield from _run_again(session, log, workspace, dict.fromkeys(last), replays)
         yield from follow_schema(session, log)
         log.schema.check()
         due = [*read_set.doubted(reliance), *(covers.doubted() if covers else ())]
@@ -92,18 +96,19 @@ def validate(
     raise too_busy()
 
 
-def _parts(steps: Iterable[Step]) -> Iterator[list[Step]]:
-    """Divide plain reads among requests, so that their results are never all in memory. The others come last."""
+def _parts(steps: Iterable[Step], replays: bool) -> Iterator[list[Step]]:
+    """Divide plain reads and covers among requests, so that they are never all in memory. The others come last."""
     part, others, size = list[Step](), list[Step](), 0
     for step in dict.fromkeys(steps):
-        if step.follows_writes or step.is_local:
+        if type(step) is not CoverStep and (replays or step.follows_writes or step.is_local):
             others.append(step)
             continue
-        if part and size + step.size > _BYTES_OF_REQUEST:
+        cost = step.size * _WEIGHT_OF_COVER if step.is_local else step.size + _BYTES_OF_TEXT
+        if part and size + cost > _BYTES_OF_REQUEST:
             yield part
             part, size = [], 0
         part.append(step)
-        size += step.size + _BYTES_OF_TEXT
+        size += cost
     yield [*part, *others]
 
 

@@ -73,7 +73,7 @@ class Workspace:
     def close(self) -> None:
         """Free the rows."""
         sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
-        if sandbox is not None and self._extra is not True:
+        if sandbox is not None and self._extra is not True and not sandbox.is_in_file:
             give_back(self.schema, self._encoding, sandbox)
 
     def check_schema(self, schema: Schema) -> None:
@@ -235,8 +235,10 @@ class Workspace:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect"
             )
-        if self._sandbox is None:
-            self._sandbox = take_sandbox(self.schema, self._encoding)
+        needs_file = self.covers.kept.has_file
+        if self._sandbox is None or needs_file > self._sandbox.is_in_file:
+            self._sandbox = take_sandbox(self.schema, self._encoding, is_in_file=needs_file)
+            self._applied, self._applied_rows, self._loading = 0, 0, None
         elif self._extra is not False:
             self._extra = True
             self._sandbox.reset()

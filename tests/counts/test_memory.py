@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import pytest
 
@@ -12,7 +12,7 @@ import pyrqlite
 
 # In a process of its own, since the embedded server would count too.
 CLIENT = """
-import sys, tracemalloc, pyrqlite
+import sys, tracemalloc, apsw, pyrqlite
 connection, sql, reads = pyrqlite.connect(sys.argv[1]), sys.argv[2], int(sys.argv[3])
 connection.execute("UPDATE total SET n = 0")
 connection.commit()
@@ -21,37 +21,58 @@ for key in range(reads):
     connection.execute(sql, [key]).fetchall()
 connection.execute("UPDATE total SET n = 1")
 kept = tracemalloc.get_traced_memory()[0]
+in_sandbox = apsw.memory_used()
 tracemalloc.reset_peak()
 connection.commit()
-print(kept, tracemalloc.get_traced_memory()[1] - kept)
+print(kept + in_sandbox, tracemalloc.get_traced_memory()[1] - kept)
 """
 
 
 @pytest.mark.parametrize(
-    ("rows", "condition", "reads"),
+    ("rows", "sql", "reads"),
     [
-        (60, "id = ?", 60),
-        (60, "id >= ?", 1),
-        pytest.param(6000, "id = ?", 6000, marks=pytest.mark.slow),
+        (60, "SELECT * FROM file WHERE id = ?", 60),
+        (60, "SELECT * FROM file WHERE id >= ?", 1),
+        (60, "UPDATE file SET n = n + 1 WHERE id = ? RETURNING n", 60),
+        pytest.param(6000, "SELECT * FROM file WHERE id = ?", 6000, marks=pytest.mark.slow),
     ],
-    ids=["large rows", "one result", "small rows"],
+    ids=["large rows", "one result", "changed rows", "small rows"],
 )
-def test_after_reading_30_megabytes(url: str, rows: int, condition: str, reads: int) -> None:
+def test_after_reading_30_megabytes(url: str, rows: int, sql: str, reads: int) -> None:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(f"""
             CREATE TABLE total AS SELECT 0 AS n;
-            CREATE TABLE file (id INTEGER PRIMARY KEY, body BLOB);
+            CREATE TABLE file (id INTEGER PRIMARY KEY, n INTEGER, body BLOB);
             WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {rows})
-            INSERT INTO file SELECT i, zeroblob({30_000_000 // rows}) FROM n ORDER BY i
+            INSERT INTO file SELECT i, 0, zeroblob({30_000_000 // rows}) FROM n ORDER BY i
         """)
-    command = [
-        sys.executable,
-        "-c",
-        CLIENT,
-        url,
-        f"SELECT * FROM file WHERE {condition}",
-        str(reads),
-    ]
+    command = [sys.executable, "-c", CLIENT, url, sql, str(reads)]
     kept, for_commit = map(int, subprocess.check_output(command, timeout=120).split())
     assert kept < 20_000_000
     assert for_commit < 20_000_000
+
+
+@pytest.mark.parametrize(("changed", "conflicts"), [("body", False), ("body || 'y'", True)])
+def test_rows_in_a_file_are_validated(url: str, changed: str, conflicts: bool) -> None:
+    with (
+        closing(pyrqlite.connect(url)) as one,
+        closing(pyrqlite.connect(url, autocommit=True)) as other,
+    ):
+        other.executescript("""
+            CREATE TABLE file (name TEXT PRIMARY KEY, n INTEGER, body TEXT);
+            WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 11)
+            INSERT INTO file SELECT 'f' || i, 0, printf('%.500000c', 'x') FROM n ORDER BY i
+        """)
+        sql = "UPDATE file SET n = n + 1 WHERE name = ? RETURNING n, length(body)"
+        for key in range(6):
+            one.execute(sql, [f"f{key}"])
+        one.execute("SAVEPOINT s")
+        one.execute("DELETE FROM file WHERE name IN ('f0', 'f6')")
+        one.execute("ROLLBACK TO s")
+        told = [one.execute(sql, [f"f{key}"]).fetchone() for key in range(12)]
+        assert told == [(2, 500_000)] * 6 + [(1, 500_000)] * 6
+        other.execute(f"UPDATE file SET body = {changed} WHERE name = 'f7'")
+        with pytest.raises(pyrqlite.SerializationError) if conflicts else nullcontext():
+            one.commit()
+        total = other.execute("SELECT sum(n) FROM file").fetchone()
+        assert total == (0 if conflicts else 18,)
