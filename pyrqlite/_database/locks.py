@@ -48,6 +48,9 @@ class Lock:
     def __init__(self, session: Session) -> None:
         self._session, self._queue = session, session.database.locks
         self._tickets: list[Ticket] = []
+        # The next FOR UPDATE locks the database after its rows. In the other order it could not wait for those who
+        # have locked these rows, since their commits wait for the database.
+        self.database_follows_rows = False
 
     @property
     def tickets(self) -> list[Ticket]:
@@ -107,6 +110,8 @@ class Lock:
             yield from self.acquire(
                 WHOLE_DATABASE if is_new and len(own) >= MOST_TICKETS else regions
             )
+            if self.database_follows_rows:
+                yield from self.acquire(WHOLE_DATABASE)
 
     def acquire_optional(self, names: frozenset[str]) -> Flow[None]:
         """Wait a little for a lock that the program has not asked for, unless it has another one."""
