@@ -37,14 +37,16 @@ class ErrorWrapper(DatabaseErrorWrapper):
         if exc_value is None:
             return
         known: type[DatabaseError] | None = _class_of(exc_value)
+        shown = exc_value
         if known is UniqueConflictError and self.wrapper.own_block is OwnBlock.MAY_ONLY_INSERT:
-            known = IntegrityError  # the program has seen nothing of the block, which is as if it began now
+            # The program has seen nothing of the block, which is as if it began now.
+            known, shown = IntegrityError, exc_value.__cause__ or exc_value
         if known is None:
             super().__exit__(exc_type, exc_value, traceback)
             return
         if known is OutcomeUnknownError:
             self.wrapper.errors_occurred = True
-        raise known(*exc_value.args).with_traceback(traceback) from exc_value
+        raise known(*shown.args).with_traceback(traceback) from exc_value
 
 
 def _class_of(error: BaseException) -> type[OperationalError] | None:

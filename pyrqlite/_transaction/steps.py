@@ -206,7 +206,7 @@ class Write(Step):
             self.access.write_set,
         )
         if not self.own_key or not text.endswith(f": {self.own_key}"):
-            lost.sqlite_errorname = error.sqlite_errorname
+            lost.sqlite_errorname, lost.__cause__ = error.sqlite_errorname, error
         return lost
 
 

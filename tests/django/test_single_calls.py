@@ -19,7 +19,7 @@ from django.contrib.auth.models import Group, Permission, User
 from django.contrib.contenttypes.models import ContentType
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.models import Session
-from django.db import IntegrityError, connection, connections, models, transaction
+from django.db import IntegrityError, OperationalError, connection, connections, models, transaction
 from django.db.models import F, signals
 from django.test import RequestFactory
 from django.utils import timezone
@@ -180,6 +180,42 @@ def test_handlers_run_once_for_each_change() -> None:
         at_once(lambda: user.groups.add(group))
     assert (created, added) == (["staff"], [group.pk])
     assert Customer.objects.get().balance == 1 + 4
+
+
+def test_update_or_create_waits_for_a_locked_row(monkeypatch: pytest.MonkeyPatch) -> None:
+    with transaction.atomic():
+        counter = Customer.objects.select_for_update().get(name="counter")
+        monkeypatch.setitem(connection.settings_dict["OPTIONS"], "lock_timeout", 0)
+        with pytest.raises(OperationalError, match="database is locked"):
+            in_a_thread(lambda: Customer.objects.update_or_create({"balance": 9}, name="counter"))
+        counter.balance += 1
+        counter.save()
+    assert Customer.objects.get().balance == 1
+
+
+def test_update_or_create_keeps_single_writes_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    def balance() -> int:
+        monkeypatch.setitem(connection.settings_dict["OPTIONS"], "lock_timeout", 0)
+        with pytest.raises(OperationalError, match="database is locked"):
+            in_a_thread(lambda: Customer.objects.update(balance=9))
+        return 1
+
+    Customer.objects.update_or_create({"balance": balance}, name="counter")
+    assert Customer.objects.get().balance == 1
+
+
+def test_insert_that_loses_at_its_commit_has_the_error_of_sqlite() -> None:
+    def overtake(execute: Any, sql: str, *rest: Any) -> Any:
+        result = execute(sql, *rest)
+        if sql.startswith('INSERT INTO "calls_inn"'):
+            in_a_thread(lambda: Place.objects.create(name="red lion"))
+        return result
+
+    with (
+        connection.execute_wrapper(overtake),
+        pytest.raises(IntegrityError, match=r"^UNIQUE constraint failed: calls_place\.name$"),
+    ):
+        Inn.objects.create(name="red lion")
 
 
 def test_error_of_a_handler_undoes_the_call_and_frees_the_lock() -> None:
