@@ -184,6 +184,7 @@ def test_a_key_that_another_program_has_just_added(url: str, way: str) -> None:
 
 
 @pytest.mark.parametrize("isolation_level", [None, ""])
+@pytest.mark.usefixtures("fake_clock")
 def test_a_write_that_no_key_touches_costs_no_more(url: str, isolation_level: str | None) -> None:
     def cost(pragma: str, number: int) -> tuple[int, int]:
         calls: list[events.Call] = []

@@ -423,6 +423,7 @@ def test_an_insert_that_was_rolled_back_had_succeeded(
         one.commit()
 
 
+@pytest.mark.usefixtures("fake_clock")
 def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 2, 'x')")
     sql = "SELECT a, b, id FROM t WHERE id = ?"  # with fewer columns it also fetches the row

@@ -131,6 +131,7 @@ class TestOwnDefinitions:
         one.commit()
         assert query(other, "SELECT version, a FROM migrations, made9") == [(10, 9)]
 
+    @pytest.mark.usefixtures("fake_clock")
     def test_only_cost_a_request_when_they_are_read(self, one: Connection) -> None:
         query(one, "SELECT * FROM plain")
         carried = counting(one)
