@@ -36,7 +36,8 @@ class Limited:
 
     def send(self, node: Node, request: Request) -> Response:
         response: Response = self._inner.send(node, request)
-        if request.kind is not RequestKind.READ and b"UPDATE t" in (request.body or b""):
+        is_update = request.kind is not RequestKind.READ and b"UPDATE t" in (request.body or b"")
+        if is_update and b'"error"' not in response.body:
             raise TimeLimit
         return response
 
