@@ -121,7 +121,9 @@ def send_write(
     keys = session.database.idempotency_keys
     has_created = lacks_table or (is_idempotent and keys.needs_renewal())
     if has_created:
-        is_renewal = is_idempotent and keys.generation > 0
+        is_renewal = is_idempotent and (
+            keys.generation > 0 or session.database.has_table(GENERATION)
+        )
         yield from _create_write_tables(session, changes_schema=not is_renewal)
     while True:
         try:

@@ -83,7 +83,8 @@ class TestCounts:
         snapshot_all(stated)
         stored = {str(rows(node, "SELECT * FROM audit")) for node in stated.nodes}
         # The dry run of a transaction would leave its rowid on all nodes.
-        fate = run(stated, body, freeze=False, autocommit=True)
+        # So would an idempotency key.
+        fate = run(stated, body, freeze=False, autocommit=True, exactly_once=False)
         after = [rows(node, "SELECT rowid_seen FROM audit LIMIT 1") for node in stated.nodes]
         assert fate.acknowledged
         assert stored == {"[]"}
