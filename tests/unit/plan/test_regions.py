@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import access, cover_regions, regions
+from pyrqlite._plan import cover_regions, regions
 from pyrqlite._plan.covers import Cover, layouts_of
 from pyrqlite._plan.footprint import Footprints
 from pyrqlite._plan.plan import access_of
@@ -121,10 +121,10 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
     "REPLACE": (
         Footprints,
         "_vacated",
-        lambda own, _, writes: {each.table for each in writes if own._vacates(each)},
+        lambda own, _, __, writes: {each.table for each in writes if own._vacates(each)},
     ),
     "conversions": (regions, "_is_unconverted", lambda *_: True),
-    "keys that are blobs": (access, "bucket_sql", lambda column: f"CAST({column} AS TEXT)"),
+    "keys that are blobs": (cover_regions, "bucket_sql", lambda column: f"CAST({column} AS TEXT)"),
     "the other columns of a cover": (
         cover_regions,
         "_entrances",
