@@ -127,11 +127,13 @@ def _check_schema(
     if len(log.steps) == before.steps:
         return  # nothing rests on it
     # A write may have needed no request. Then DDL that has ended long ago would fail the commit.
-    if not (log.schema.is_confirmed or is_query or session.is_pipelined):
+    if not (log.schema.is_confirmed or is_query):
         yield from ask_version(session, log)
     schema = yield from follow_schema(session, log)
     is_old = before.schema is not None and not before.schema.has_same_objects(schema)
-    if is_old and before.may_repeat and before.is_empty:
+    # The text of an INSERT in a pipeline also depends on whether the driver's table of keys exists.
+    has_old_text = is_old or (session.is_pipelined and schema is not before.schema)
+    if has_old_text and before.may_repeat and before.is_empty:
         transaction.begin_again()
         raise _OldSchemaError
     if is_old and before.may_repeat and is_query and not log.changes_schema:

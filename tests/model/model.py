@@ -49,7 +49,6 @@ class Model:
         self.has_met_outside_ddl = False  # during the open transaction
         self.has_rival_for_keys = False  # during the open transaction
         self.has_met_restore = False  # during the open transaction
-        self.may_have_old_schema = False
         self._events: list[Event] = []  # of the open transaction
         self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
         self._inserts: list[Event] = []  # those with automatic keys, also undone ones
@@ -238,11 +237,7 @@ class Model:
             each.keys and (each.sql[:40] in told.message or each.keys.query in told.message)
             for each, _ in self._events
         )
-        # A pipeline sends nothing, so only its commit can find out that the schema is old.
-        is_blind = any(each.call == "pipeline" for each, _ in (*self._events, (step, told)))
-        if self.may_have_old_schema and is_blind and "changed the schema" in told.message:
-            self.may_have_old_schema = False
-        elif self._first == self._newest and not is_for_key:
+        if self._first == self._newest and not is_for_key:
             raise Difference("conflict of a lone client", f"{step}\n{told.message}")
         self.counts["conflicts"] += 1
         if self._explain(self._newest, Step(step.client, "commit"), Outcome()) is None:

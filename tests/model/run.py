@@ -76,7 +76,7 @@ class Run:
                 self._load(file)
             self.states.append(state)
             for model in self.models:
-                model.may_have_old_schema = model.has_met_restore = True
+                model.has_met_restore = True
         elif step.call == "shell":
             self._write_without_driver(step)
         else:
@@ -133,7 +133,7 @@ class Run:
         self.states.append(self.shell.db.serialize("main"))
         if not (step.is_write or error):
             for model in self.models:
-                model.has_met_outside_ddl = model.may_have_old_schema = True
+                model.has_met_outside_ddl = True
 
     def _judge(self, model: Model, step: Step, told: Outcome) -> bool:
         others = [each for each in self.models if each is not model]

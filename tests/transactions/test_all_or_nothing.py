@@ -416,7 +416,7 @@ class TestRunTransaction:
 
 
 class TestPipeline:
-    def test_costs_one_request(self, one: Connection, other: Connection) -> None:
+    def test_costs_one_read_and_one_write(self, one: Connection, other: Connection) -> None:
         query(one, "SELECT 1 FROM u")  # the schema is known then
         one.commit()
         carried = counting(one)
@@ -424,9 +424,9 @@ class TestPipeline:
             for number in range(20):
                 one.execute("INSERT INTO t(id, a) VALUES (?, ?)", (number, number))
             one.executemany("UPDATE t SET b = ? WHERE id = ?", [("x", 1), ("y", 2)])
-            assert carried.paths == []
+            assert carried.paths == ["/db/query"]  # is the cached schema old?
         one.commit()
-        assert carried.paths == ["/db/execute"]
+        assert carried.paths == ["/db/query", "/db/execute"]
         assert query(other, "SELECT count(*), count(b) FROM t") == [(20, 2)]
 
     @pytest.mark.usefixtures("fake_clock")  # slow transactions look again before they commit

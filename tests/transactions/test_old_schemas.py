@@ -83,6 +83,21 @@ def test_the_first_statement_meets_the_new_schema(
     assert query(one, everything) == oracle.execute(everything).fetchall()
 
 
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_a_pipeline_meets_the_new_schema(
+    connect: Connect, one: Connection, oracle: sqlite3.Connection, change: str
+) -> None:
+    write = "INSERT INTO line (n) VALUES (1); INSERT INTO line (n) VALUES (5)"
+    connect(max_redirects=8).executescript(change.format("line"))
+    oracle.executescript(f"{change.format('line')}; {write}")
+    with one.pipeline():
+        for sql in write.split(";"):
+            one.execute(sql)
+    one.commit()
+    everything = "SELECT * FROM line ORDER BY n"
+    assert query(one, everything) == oracle.execute(everything).fetchall()
+
+
 @pytest.mark.usefixtures("oracle")
 @pytest.mark.parametrize(
     "options",
