@@ -7,10 +7,10 @@ query, the key query finds them.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import product
 from math import prod
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pyrqlite._plan.clauses import Operand
 from pyrqlite._plan.covers import Cover, Layout, Row
@@ -23,42 +23,21 @@ from pyrqlite._sql.schema import Table
 MOST_KEYS = 100
 
 
-def _partitions(layout: Layout, names: Collection[str]) -> Iterator[Partition]:
-    """Yield the partitions that need only the columns of these folded names; the finest first."""
-    partitions = filter(None, (layout.by_key, *layout.lookups))
-    return (each for each in partitions if {*each.names}.issubset(names))
-
-
 # Fetched covers
 
 
 def regions_of(layout: Layout, cover: Cover, rows: Sequence[Row]) -> set[Region]:
     """Return the read set of a cover with these rows."""
-    whole, key = {Region.whole_table(layout.name)}, layout.by_key
-    if key is None or len(rows) > MOST_KEYS or not (partitions := _entrances(layout, key, cover)):
-        return whole
-    given = dict(zip(cover.columns, cover.values, strict=True))
-    found = {each.region_of([given[name] for name in each.names]) for each in partitions}
-    if partitions[0] is not key:
-        places = [*map(layout.columns.index, key.names)]
-        found |= {key.region_of([row[place] for place in places]) for row in rows}
-    if None in found:
-        return whole
-    return {*filter(None, found), key.unspecified, *[each.unspecified for each in partitions]}
-
-
-def _entrances(layout: Layout, key: Partition, cover: Cover) -> list[Partition]:
-    """Return partitions of which one notes any row that enters a cover; none if a row may enter unnoted."""
-    if {*cover.columns}.issuperset(key.names):
-        return [key]
-    # A row may enter by an UPDATE of any one column. That of a key has unspecified rows.
-    found: list[Partition] = []
-    unwatched = {*cover.columns}.difference(key.names)
-    for each in _partitions(layout, cover.columns):
-        if not (found and unwatched.isdisjoint(each.names)):
-            found.append(each)
-            unwatched.difference_update(each.names)
-    return [] if unwatched else found
+    shape, key = layout.shape(cover.columns), layout.by_key
+    if key is not None and shape.entrances and len(rows) <= MOST_KEYS:
+        found: set[Any] = {*shape.unspecified}
+        for partition, pick in shape.entrances:
+            found.add(partition.region_of(pick(cover.values)))
+        if not shape.has_primary_key:
+            found.update(map(key.region_of, map(layout.primary_key, rows)))
+        if None not in found:
+            return found
+    return {Region.whole_table(layout.name)}
 
 
 def cover_of_keys(table: Table, keys: range) -> tuple[Cover, set[Region]]:
@@ -76,11 +55,11 @@ def existence_of(layout: Layout, cover: Cover | None) -> set[Region]:
 
     `cover` has that value, if it is known.
     """
-    key, existence, number = layout.by_key, Partition.by_existence(layout.name), None
-    if key is not None and cover is not None and {*cover.columns} == {*key.names}:
-        number = key.bucket_of([cover.values[cover.columns.index(name)] for name in key.names])
-    own = Region.vacated_keys(layout.name) if number is None else existence.region(number)
-    return {existence.unspecified, own}
+    if cover is not None and (shape := layout.shape(cover.columns)).is_primary_key:
+        [(key, pick)] = shape.entrances
+        if (number := key.bucket_of(pick(cover.values))) is not None:
+            return {layout.any_deleted, layout.by_existence.region(number)}
+    return {layout.any_deleted, Region.vacated_keys(layout.name)}
 
 
 # The covers of a statement that the server runs. Each table has those of its finest partition.
@@ -106,7 +85,7 @@ class Match(NamedTuple):
 def match_of(entry: ScopeEntry, layout: Layout) -> Match | None:
     """Return what the terms of a table say about its key, or else about a lookup."""
     found = operands_of(entry.terms)
-    if (partition := next(_partitions(layout, found), None)) is None:
+    if (partition := next(layout.partitions(found), None)) is None:
         return None
     operands = [found[name] for name in partition.names]
     if len(operands) > 1 and prod(map(len, operands)) > BUCKET_MASK:
@@ -170,7 +149,7 @@ def _join(
             sides = [_sql_of(Cell(entry, layout.table, term.column)), _sql_of(other)]
             partners[term.name] = other
             conditions[term.name] = " = ".join(sides if term.is_on_left else sides[::-1])
-    if (partition := next(_partitions(layout, partners), None)) is None:
+    if (partition := next(layout.partitions(partners), None)) is None:
         return None
     joined = _KeyColumns(partition, [partners[name] for name in partition.names])
     condition = " AND ".join(conditions[name] for name in partition.names)

@@ -2,20 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
+from operator import itemgetter
 from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.packing.columns import MAX_ARGUMENTS, PLAIN, STORED, with_long_reals
-from pyrqlite._plan.regions import key_partition, lookup_partitions
+from pyrqlite._plan.regions import Partition, key_partition, lookup_partitions
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.schema import Index, Schema, Table
 from pyrqlite.types import Value
 
 Row = Sequence[Value]
+# Returns some values of a row.
+Picker = Callable[[Row], Row]
+
+
+def picker(places: Iterable[int]) -> Picker:
+    """Return the function that takes the values at these places from a row."""
+    match [*places]:
+        case []:
+            return itemgetter(slice(0))
+        case [place]:
+            return itemgetter(slice(place, place + 1))
+        case several:
+            return itemgetter(*several)
 
 
 class NeedsServer(Exception):
@@ -38,16 +51,11 @@ class Cover(NamedTuple):
     @property
     def source(self) -> str:
         """What follows FROM in a query for its rows."""
-        if not self.columns:
-            return f"{quote_name(self.table)} {self.condition}"
-        return _source(self.table, self.columns)
+        return _source(self.table, self.columns) + self.condition
 
-    def reduced_to(self, columns: tuple[str, ...]) -> Cover | None:
-        """Return the wider cover with only these of its columns; None if it lacks one."""
-        values = dict(zip(self.columns, self.values, strict=False))
-        if not values.keys() >= {*columns}:
-            return None
-        return Cover(self.table, columns, tuple([values[name] for name in columns]))
+
+# Takes all five fields as one tuple, and a third of the time.
+make_cover: Callable[[tuple[object, ...]], Cover] = partial(tuple.__new__, Cover)
 
 
 class Limits(NamedTuple):
@@ -57,14 +65,39 @@ class Limits(NamedTuple):
     bytes: int
 
 
-_FETCH = one_line("""
-    -- NULL if the cover is too large. Then the server has read no more than the limit, and sends nothing.
-    SELECT CASE WHEN count(*) <= {rows} AND total(size) <= {bytes}
-        THEN (SELECT coalesce(group_concat({row}, char(44, 10)), '') FROM {source}) END AS r
-    FROM (SELECT {size} AS size FROM {source} LIMIT {rows} + 1)
-""")
-# The same for at most one row. To compile a query is most of the server's work for it.
-_FETCH_BY_KEY = "SELECT CASE WHEN {size} <= {bytes} THEN {row} END AS r FROM {source}"
+class Shape:
+    """All that the covers of a table by the same columns have in common. They differ only in their values."""
+
+    def __init__(self, layout: Layout, columns: tuple[str, ...]) -> None:
+        self.columns, self.source = columns, _source(layout.name, columns)
+        self.is_unique = columns in layout.keys
+        key = layout.by_key
+        partitions = [] if key is None else _entrances(layout, key, columns)
+        # One of these notes any row that enters a cover. Each comes with the picker of its values.
+        self.entrances = [(each, picker(map(columns.index, each.names))) for each in partitions]
+        self.unspecified = {each.unspecified for each in (key, *partitions) if each}
+        self.has_primary_key = partitions == [key]
+        self.is_primary_key = key is not None and {*columns} == {*key.names}
+
+
+def _entrances(layout: Layout, key: Partition, columns: Collection[str]) -> list[Partition]:
+    """Return partitions of which one notes any row that enters a cover; none if a row may enter unnoted."""
+    if {*columns}.issuperset(key.names):
+        return [key]
+    # A row may enter by an UPDATE of any one column. That of a key has unspecified rows.
+    found: list[Partition] = []
+    unwatched = {*columns}.difference(key.names)
+    for each in layout.partitions(columns):
+        if not (found and unwatched.isdisjoint(each.names)):
+            found.append(each)
+            unwatched.difference_update(each.names)
+    return [] if unwatched else found
+
+
+@lru_cache(512)
+def reduction(columns: tuple[str, ...], fewer: tuple[str, ...]) -> Picker | None:
+    """Return what gives the values of a wider cover, which has fewer columns; None if it has another one."""
+    return picker(map(columns.index, fewer)) if {*fewer} <= {*columns} else None
 
 
 class Layout:
@@ -87,12 +120,25 @@ class Layout:
             self.implicit_rowid = table.rowid_name
             self.columns.append(table.rowid_name)
             identity = [table.rowid_name]
-        self._identity = [self.columns.index(name) for name in identity]
+        self._identity = self.picker(identity)
         self.by_key, self.lookups = key_partition(table), lookup_partitions(table)
+        self.primary_key = self.picker(self.by_key.names if self.by_key else ())
+        self.by_existence = Partition.by_existence(self.name)
+        self.any_deleted = self.by_existence.unspecified
+        self.shape: Callable[[tuple[str, ...]], Shape] = lru_cache(128)(partial(Shape, self))
+
+    def picker(self, names: Iterable[str]) -> Picker:
+        """Return the function that takes these columns from a row."""
+        return picker(map(self.columns.index, names))
+
+    def partitions(self, names: Collection[str]) -> Iterator[Partition]:
+        """Yield the partitions that need only the columns of these folded names; the finest first."""
+        partitions = filter(None, (self.by_key, *self.lookups))
+        return (each for each in partitions if {*each.names}.issubset(names))
 
     def identity(self, row: Row) -> tuple[Value, ...]:
         """Return what no other row of the database has."""
-        return self.name, *[row[place] for place in self._identity]
+        return self.name, *self._identity(row)
 
     @cached_property
     def keys(self) -> list[tuple[str, ...]]:
@@ -126,23 +172,37 @@ class Layout:
         column = self.table.column(name)
         return column is not None and column.affinity == "TEXT"
 
+    @cached_property
+    def _key_pickers(self) -> list[tuple[tuple[str, ...], Picker]]:
+        return [(key, self.picker(key)) for key in self.keys]
+
     def key_values(self, row: Row) -> Row:
         """Return the identity of a row, and its values in all `keys`."""
-        unique = [row[self.columns.index(name)] for key in self.keys for name in key]
-        return *self.identity(row), *unique
+        return *self.identity(row), *[value for _, pick in self._key_pickers for value in pick(row)]
 
-    def covers_of(self, row: Row) -> Iterator[Cover]:
-        """Yield the covers whose only row this is."""
-        for key in self.keys:
-            values = tuple([row[self.columns.index(name)] for name in key])
-            if None not in values:
-                yield Cover(self.name, key, values)
+    def covers_of(self, row: Row) -> list[Cover]:
+        """Return the covers whose only row this is."""
+        covers = []
+        for key, pick in self._key_pickers:
+            if None not in (values := tuple(pick(row))):
+                covers.append(make_cover((self.name, key, values, "", ())))
+        return covers
 
     def fetch_query(self, cover: Cover, limits: Limits, *, long_reals: bool) -> str:
-        """Return the query for the rows of a cover, as JSON arrays with a comma and a line break between them."""
-        template = _FETCH_BY_KEY if cover.columns in self.keys else _FETCH
+        """Return the query for the rows of a cover, as one text: JSON arrays with a comma and a line break between.
+
+        If they are too large, it gives 0. Then the server has read no more than the limit. It may give no row.
+        """
+        shape, size = self.shape(cover.columns), self._size
         row = self._packed_with_long_reals if long_reals else self._packed
-        return _fill(template, row, self._size, cover.source, limits)
+        if shape.is_unique:  # to compile a query is most of the server's work for it
+            return f"SELECT iif({size} <= {limits.bytes}, {row}, 0) AS r FROM {shape.source}"
+        source = shape.source + cover.condition
+        return (
+            f"SELECT iif(count(*) <= {limits.rows} AND total(size) <= {limits.bytes}, "
+            f"(SELECT coalesce(group_concat({row}, char(44, 10)), '') FROM {source}), 0) AS r "
+            f"FROM (SELECT {size} AS size FROM {source} LIMIT {limits.rows + 1})"
+        )
 
     @cached_property
     def insert(self) -> str:
@@ -208,12 +268,7 @@ def _json_array(values: Sequence[str]) -> str:
 @lru_cache(512)
 def _source(table: str, columns: tuple[str, ...]) -> str:
     terms = (f"{quote_name(name)} = ?{n}" for n, name in enumerate(columns, 1))
-    return f"{quote_name(table)} WHERE {' AND '.join(terms)}"
-
-
-@lru_cache(512)
-def _fill(template: str, row: str, size: str, source: str, limits: Limits) -> str:
-    return template.format(row=row, size=size, source=source, **limits._asdict())
+    return f"{quote_name(table)} {'WHERE ' if columns else ''}{' AND '.join(terms)}"
 
 
 def _strict(name: str) -> str:

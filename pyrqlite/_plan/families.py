@@ -24,7 +24,10 @@ class Family(NamedTuple):
 
     def siblings_of(self, child: Cover) -> Cover:
         """Return the cover of all children of that parent."""
-        return child.reduced_to(tuple(sorted(self.columns.values()))) or child
+        columns = tuple(sorted(self.columns.values()))
+        return Cover(
+            child.table, columns, tuple([child.values[self.key.index(n)] for n in columns])
+        )
 
 
 def families_of(layout: Layout, schema: Schema) -> list[Family]:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.alike import check_alike
 from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker
 from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -55,30 +55,44 @@ class Scan:
             term.scan.is_single if isinstance(term, Link) else len(term) <= 1 for term in terms
         )
 
+    # The cached properties are for runs. All terms are known by then.
+
     @cached_property
-    def _key_operands(self) -> tuple[tuple[str, ...], Sequence[Operand]]:
-        """Its key, and the operand of each column; none unless each has one. All terms are known by now."""
-        key = self.key or ()
-        terms = (self.terms[name] for name in key)
+    def columns(self) -> tuple[str, ...]:
+        """The columns of its covers."""
+        return tuple(sorted(self.terms))
+
+    @cached_property
+    def _pick(self) -> Picker:
+        """Takes the values of its cover from those of the statement; none unless each term has one operand."""
+        terms = map(self.terms.__getitem__, self.columns)
         operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
-        return (key, operands) if len(operands) == len(key) else ((), ())
+        if len(operands) < len(self.columns):
+            return picker(())
+        if all(each.number for each in operands):
+            return picker(each.number - 1 for each in operands if each.number)
+        return lambda values: [each.value(values) for each in operands]
 
     @cached_property
     def is_by_key(self) -> bool:
-        """Whether its terms are one value for each column of a key, and no others."""
-        return 0 < len(self._key_operands[0]) == len(self.terms)
+        """Whether its terms are those of a key, and no others."""
+        return self.columns in self.layout.keys
 
     @property
     def links(self) -> list[Link]:
         """Its terms that are links."""
         return [term for term in self.terms.values() if isinstance(term, Link)]
 
+    def cover(self, values: Row) -> Cover | None:
+        """Return its cover if these values of the statement give one, without NULL and REAL; else None."""
+        found = tuple(self._pick(values))
+        if found and _KEY_TYPES.issuperset(map(type, found)):
+            return make_cover((self.layout.name, self.columns, found, "", ()))
+        return None
+
     def only_cover(self, values: Row) -> Cover | None:
-        """Return its cover if these values of the statement give one key; else None."""
-        key, operands = self._key_operands
-        found = tuple([each.value(values) for each in operands])
-        is_plain = found and _KEY_TYPES.issuperset(map(type, found))
-        return Cover(self.layout.name, key, found) if is_plain else None
+        """Return the same if it is that of a key; else None."""
+        return self.cover(values) if self.is_by_key else None
 
 
 class Scans:

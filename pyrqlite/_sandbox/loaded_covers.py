@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import itertools
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import prod
 from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, layouts_of
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, layouts_of, reduction
 from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES
 from pyrqlite._plan.scans import Link, Scan
 from pyrqlite._sandbox.attempt import Attempt
@@ -46,26 +47,30 @@ class LoadedCovers:
         self.made: frozenset[str] = frozenset()
         self.held: dict[tuple[object, ...], None] = {}  # an ordered set of covers
         # The columns of the covers of each table, to find a wider one.
-        self._shapes: dict[str, set[tuple[str, ...]]] = {}
+        self._shapes: defaultdict[str, set[tuple[str, ...]]] = defaultdict(set)
         self._progress: dict[Cover, int] = {}  # the loaded rows of covers that are here in part
         # The server's largest key of a table; None without rows.
         self._last_keys: dict[str, Any] = {}
 
     def load(self, cover: Cover, rows: Sequence[Row], table: Table | None) -> bool:
         """Store some more rows of a cover in this table, and return whether that was all. Raises SandboxLost."""
-        layout, start = self._layouts[cover.table], self._progress.pop(cover, 0)
-        new = self._sandbox.load(layout, rows[start : start + _ROWS_AT_ONCE], table)
-        if cover != Cover(cover.table):  # a whole table covers all keys
-            # Plain tuples: the garbage collector would visit named ones again and again.
-            self.held.update({(*each,): None for row in new for each in layout.covers_of(row)})
-        if start + _ROWS_AT_ONCE < len(rows):
-            self._progress[cover] = start + _ROWS_AT_ONCE
+        name, columns, _, condition, _ = cover
+        layout, held, start = self._layouts[name], self.held, self._progress.pop(cover, 0)
+        stop = start + _ROWS_AT_ONCE
+        new = self._sandbox.load(layout, rows[start:stop], table)
+        if columns or condition:  # a whole table covers all keys
+            for row in new:
+                for each in layout.covers_of(row):
+                    # A plain tuple: the garbage collector would visit a named one again and again.
+                    held[each[:]] = None
+        if stop < len(rows):
+            self._progress[cover] = stop
             return False
-        self.held[cover] = None
-        if not cover.condition:
-            self._shapes.setdefault(cover.table, set()).add(cover.columns)
+        held[cover] = None
+        if not condition:
+            self._shapes[name].add(columns)
         elif layout.table.rowid_column and cover == layout.last_row:
-            self._last_keys[cover.table] = max(map(layout.identity, rows))[1] if rows else None
+            self._last_keys[name] = max(map(layout.identity, rows))[1] if rows else None
         return True
 
     def look(self, attempt: Attempt, scans: Sequence[Scan], values: Row, tables: set[str]) -> None:
@@ -73,38 +78,45 @@ class LoadedCovers:
         found: dict[Scan, list[Cover]] = {}
         try:
             for scan in scans:
-                tables.add(scan.layout.name)
-                covers = found[scan] = self._covers(scan, values, found)
-                missing = [
-                    cover for cover in covers if not self._holds(attempt, scan.layout, cover)
-                ]
-                if missing and scan.condition and not self._added_columns(scan.layout):
-                    given = tuple([each.value(values) for each in scan.arguments])
-                    cover = Cover(
-                        scan.layout.name, (), given, scan.condition, tuple(map(type, given))
-                    )
-                    missing = [] if self._holds(attempt, scan.layout, cover) else [cover]
-                attempt.missing.update(dict.fromkeys(missing))
+                layout = scan.layout
+                tables.add(layout.name)
+                cover = scan.cover(values)
+                if cover is None or scan.condition or layout is not self._layouts.get(layout.name):
+                    found[scan] = self._covers(scan, values, found)
+                    self._look_for_all(attempt, scan, values, found[scan])
+                elif not self._holds(attempt, layout, cover):
+                    attempt.missing[cover] = None
         except (NeedsServer, apsw.Error, UnicodeDecodeError) as reason:
             attempt.refusal = attempt.refusal or str(reason)
 
+    def _look_for_all(self, attempt: Attempt, scan: Scan, values: Row, covers: list[Cover]) -> None:
+        """Do that for a scan with any number of covers, with a condition, or after DDL."""
+        layout = scan.layout
+        missing = [cover for cover in covers if not self._holds(attempt, layout, cover)]
+        if missing and scan.condition and not self._added_columns(layout):
+            given = tuple([each.value(values) for each in scan.arguments])
+            cover = Cover(layout.name, (), given, scan.condition, tuple(map(type, given)))
+            missing = [] if self._holds(attempt, layout, cover) else [cover]
+        attempt.missing.update(dict.fromkeys(missing))
+
     def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
-        added = self._added_columns(scan.layout)
-        if scan.is_by_key and not added and (cover := scan.only_cover(values)):
-            return [cover]
-        columns, choices = tuple(sorted(scan.terms.keys() - added)), []
-        for name in columns:
-            term = scan.terms[name]
+        name, added = scan.layout.name, self._added_columns(scan.layout)
+        columns, choices = tuple([each for each in scan.columns if each not in added]), []
+        for column in columns:
+            term = scan.terms[column]
             if isinstance(term, Link):
-                found = [*self._values_in(earlier[term.scan], term.column)]
+                covers = earlier.get(term.scan)
+                if covers is None:
+                    covers = self._covers(term.scan, values, earlier)
+                found = [*self._values_in(covers, term.column)]
             else:
                 found = [operand.value(values) for operand in term]
-            if float in map(type, found) and scan.layout.is_text(name):
+            if float in map(type, found) and scan.layout.is_text(column):
                 raise NeedsServer("it compares a text with a REAL")  # '1.0' is not '1'
             choices.append([value for value in dict.fromkeys(found) if value is not None])
         if prod(map(len, choices)) > _MOST_COVERS:
-            return [Cover(scan.layout.name)]
-        return [Cover(scan.layout.name, columns, each) for each in itertools.product(*choices)]
+            return [Cover(name)]
+        return [Cover(name, columns, each) for each in itertools.product(*choices)]
 
     def _added_columns(self, layout: Layout) -> list[str]:
         """Return the columns that the server does not have yet. No fetch can name them."""
@@ -124,17 +136,16 @@ class LoadedCovers:
                 raise NeedsServer("only the server has deleted the row that had its key")
             attempt.free[cover] = None
             return True
-        if cover.table in self.stale:
+        name = layout.name
+        if name in self.stale:
             self._check_unchanged(layout, cover)
-        return (
-            cover in self.held
-            or cover.table in self.made
-            or any(
-                cover.reduced_to(columns) in self.held
-                for columns in self._shapes.get(cover.table, ())
-                if columns != cover.columns
-            )
-        )
+        if cover in self.held or name in self.made:
+            return True
+        for columns in self._shapes[name]:
+            pick = reduction(cover.columns, columns)
+            if pick and (name, columns, pick(cover.values), "", ()) in self.held:
+                return True
+        return False
 
     def _check_unchanged(self, layout: Layout, cover: Cover) -> None:
         """Of a stale table only this is known: no row has entered an empty cover, unless its columns were set."""

@@ -47,6 +47,11 @@ class Digest(NamedTuple):
         return self.value == _hash(rows, self.is_ordered, self.lists_schema, self.is_large)
 
 
+def encode(rows: object) -> bytes:
+    """Return bytes that are equal only for equal values of the same types."""
+    return marshal.dumps(rows, _MARSHAL_FORMAT)  # type: ignore[arg-type]
+
+
 def size_of(rows: Iterable[Iterable[Any]]) -> int:
     """Return about how many bytes the texts and blobs in these rows have."""
     return sum(map(length_hint, chain.from_iterable(rows)))

@@ -1,19 +1,23 @@
-"""The query for a cover, the node that answers it, and its result."""
+"""The queries for covers, the node that answers them, and their results."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
+from itertools import zip_longest
 
 from pyrqlite._database import versions
 from pyrqlite._database.session import CallOptions, Session, send_statements
-from pyrqlite._plan.covers import Cover, Layout, Limits, NeedsServer, Row
+from pyrqlite._plan.covers import Cover, Layout, Layouts, Limits, NeedsServer, Row
 from pyrqlite._plan.packing.read import unpack_rows
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._transport.io import Flow, Sleep
+from pyrqlite.types import Value
 
 # Beyond these, a dry run is cheaper. The covers of one request share the second.
 _OF_ONE_COVER = Limits(rows=2000, bytes=1 << 20)
@@ -25,6 +29,12 @@ FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
 _CHARACTERS_AT_ONCE = 1 << 18
 # For a row that no write has asked for yet.
 IN_PASSING = Limits(rows=1, bytes=8192)
+# A statement for several covers stays well within SQLite's limits for placeholders and columns.
+_VALUES_OF_STATEMENT, _VALUES_OF_COVER = 10_000, 100
+_KEYS = f"{INTERNAL_PREFIX}keys"
+
+# The covers that one statement fetches. They differ only in their values.
+Group = Sequence[Cover]
 
 
 def scale_for(cost: int) -> int:
@@ -49,8 +59,64 @@ def limits_for(covers: int, scale: int = 1) -> Limits:
 
 def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> Item:
     """Return the statement that fetches a cover."""
-    text = _query(layout, cover, limits, capabilities)
-    bound = bind_stored(cover.values)
+    text = layout.fetch_query(cover, limits, long_reals=not capabilities.has_exact_json_reals)
+    return _item(text, cover.values)
+
+
+def fetch_items(
+    layouts: Layouts, covers: Iterable[Cover], limits: Limits, capabilities: Capabilities
+) -> tuple[list[Group], list[Item]]:
+    """Return the statements that fetch covers, and the covers of each."""
+    groups: list[Group] = []
+    latest: dict[tuple[object, ...], list[Cover]] = {}
+    for cover in covers:
+        table, columns, values, condition, _ = cover
+        group, width = latest.get(shape := (table, columns, condition)), len(values)
+        if group is None or width > _VALUES_OF_COVER or len(group) * width >= _VALUES_OF_STATEMENT:
+            groups.append(group := [])
+            latest[shape] = group
+        group.append(cover)
+    items, long_reals = [], not capabilities.has_exact_json_reals
+    for each in groups:
+        first = each[0]
+        text = layouts[first.table].fetch_query(first, limits, long_reals=long_reals)
+        items.append(_item(text, first.values) if len(each) == 1 else _for_each(text, each))
+    return groups, items
+
+
+def _for_each(query: str, covers: Group) -> Item:
+    """Return the statement that runs a query with the values of each cover, and has a row for each."""
+    width = len(covers[0].values)
+    bound = bind_stored([value for cover in covers for value in cover.values])
+    marks = ["?"] * len(bound.values)
+    for number, template in bound.templates.items():
+        marks[number - 1] = template.format("?")
+    rows = "),(".join(",".join(marks[at : at + width]) for at in range(0, len(marks), width))
+    return item(
+        f"SELECT ({_correlated(query)}) AS r FROM (VALUES ({rows})) AS {_KEYS}", bound.values
+    )
+
+
+@lru_cache(64)
+def _correlated(query: str) -> str:
+    """Return a query that takes its values from a row of VALUES.
+
+    The result of a function compares as a parameter does: unlike a column, it has no affinity and no collation.
+    """
+    edits = [
+        Edit(each.start, each.stop, f"ifnull({_KEYS}.column{each.number},NULL)")
+        for each in parse_once(query).placeholders.all
+    ]
+    return splice(query, edits)
+
+
+def _item(text: str, values: Sequence[Value]) -> Item:
+    for value in values:
+        if type(value) is not int and (type(value) is not str or "'" in value):
+            break
+    else:  # they travel as they are
+        return [text, *values]
+    bound = bind_stored(values)
     if bound.templates:
         text = apply_templates(text, parse_once(text).placeholders, bound.templates)
     return item(text, bound.values)
@@ -58,22 +124,21 @@ def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capab
 
 def fetch_statement(covers: Mapping[Cover, Layout], capabilities: Capabilities) -> Statement:
     """Return an ordinary query of one row, with a value for each cover. The covers share its placeholders."""
-    queries = (_query(covers[each], each, LARGEST_LIMITS, capabilities) for each in covers)
+    long_reals = not capabilities.has_exact_json_reals
+    queries = (
+        covers[each].fetch_query(each, LARGEST_LIMITS, long_reals=long_reals) for each in covers
+    )
     return parse_once("SELECT " + ", ".join(f"({query}) AS r" for query in queries))
 
 
-def rows_in_value(layout: Layout, value: str | None) -> Sequence[Row]:
+def rows_in_value(layout: Layout, value: str | int) -> Sequence[Row]:
     """Return the rows in one value of `fetch_statement`. Raises NeedsServer if they are too large."""
-    if value is None:
+    if not isinstance(value, str):
         rows, size = LARGEST_LIMITS
         raise NeedsServer(
             f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
         )
     return unpack_rows([value])
-
-
-def _query(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> str:
-    return layout.fetch_query(cover, limits, long_reals=not capabilities.has_exact_json_reals)
 
 
 def send_as_one(
@@ -83,20 +148,23 @@ def send_as_one(
 
     The server then needs no transaction, and takes a fifth less time.
     """
-    _, fetch, *probes = items
-    # No version is NULL, so that marks the rows of the fetch.
-    texts, values = [versions.CLOCK, f"SELECT r, NULL FROM ({fetch[0]})"], [*fetch[1:]]
-    for probe in probes:
-        texts.append(probe[0])
-        values += probe[1:]
-    [result] = (yield from send([[" UNION ALL ".join(texts), *values]])).results
+    fetch, has_probe = items[1], len(items) > 2
+    # No version is NULL, so that marks the row of the fetch.
+    joined = [f"{versions.CLOCK} UNION ALL SELECT r, NULL FROM ({fetch[0]})", *fetch[1:]]
+    if has_probe:
+        joined[0] += f" UNION ALL {items[2][0]}"
+        joined += items[2][1:]
+    answer = yield from send([joined])
+    [result] = results = answer.results
     if result.error is not None:  # it does not say which part has failed
         return (yield from send(items))
-    time, *rows = result.values
-    fetched = [[text] for text, version in rows if version is None]
-    newer = [row for row in rows if row[1] is not None]
-    parts = [[time], fetched, newer] if probes else [[time], fetched]
-    return Answer([Result([], [], part, None, 0, None) for part in parts])
+    rows = result.values
+    fetched = [rows.pop(1)[:1]] if len(rows) > 1 and rows[1][1] is None else []
+    results.append(Result(None, [], fetched, None, 0, None))
+    if has_probe:
+        results.append(Result(None, [], rows[1:], None, 0, None))
+    del rows[1:]
+    return answer
 
 
 def ask_follower(
@@ -124,45 +192,48 @@ def ask_follower(
 
 def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
     """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
-    return unpack_rows(_texts(cover, result))
+    return unpack_rows([_text(cover, result, result.values[0] if result.values else None)])
 
 
 def unpack_covers(
-    covers: Iterable[Cover], results: Iterable[Result]
+    groups: Iterable[Group], results: Iterable[Result]
 ) -> Flow[dict[Cover, list[Row] | str]]:
     """Return the rows of each cover, or why there are none. Other tasks get their turns meanwhile."""
     found: dict[Cover, list[Row] | str] = {}
     work = 0
-    for cover, result in zip(covers, results, strict=False):
-        rows: list[Row] = []
-        try:
-            for part in _parts(_texts(cover, result)):
-                rows += unpack_rows([part])
-                if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
-                    work = 0
-                    yield Sleep(0)
-            found[cover] = rows
-        except NeedsServer as reason:
-            found[cover] = str(reason)
+    for covers, result in zip(groups, results, strict=False):
+        for cover, row in zip_longest(covers, result.values):
+            rows: list[Row] = []
+            try:
+                text = _text(cover, result, row)
+                for part in (text,) if len(text) < _CHARACTERS_AT_ONCE else _parts(text):
+                    rows += unpack_rows([part])
+                    if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
+                        work = 0
+                        yield Sleep(0)
+                found[cover] = rows
+            except NeedsServer as reason:
+                found[cover] = str(reason)
     return found
 
 
-def _parts(texts: Iterable[str]) -> Iterator[str]:
-    """Cut texts between their rows. JSON has no line break inside a value."""
-    for text in texts:
-        start = 0
-        while (stop := text.find(",\n", start + _CHARACTERS_AT_ONCE)) >= 0:
-            yield text[start:stop]
-            start = stop + 2
-        yield text[start:]
+def _parts(text: str) -> Iterator[str]:
+    """Cut a text between its rows. JSON has no line break inside a value."""
+    start = 0
+    while (stop := text.find(",\n", start + _CHARACTERS_AT_ONCE)) >= 0:
+        yield text[start:stop]
+        start = stop + 2
+    yield text[start:]
 
 
-def _texts(cover: Cover, result: Result) -> list[str]:
+def _text(cover: Cover, result: Result, row: Row | None) -> str:
+    """Return the packed rows of a cover, given its row of a result if it has one."""
     if result.error is not None:
         raise NeedsServer(f"the rows of {cover.table} cannot be fetched: {result.error}")
-    texts = [text for (text,) in result.values]
-    if None in texts:
+    if row is None or (text := row[0]) is None:
+        return ""
+    if type(text) is not str:
         raise NeedsServer(f"it uses too many rows of {cover.table}, or too large ones")
-    if any("\ufffd" in text for text in texts):
+    if "\ufffd" in text:
         raise NeedsServer(f"a text in {cover.table} is not valid UTF-8")
-    return texts
+    return text

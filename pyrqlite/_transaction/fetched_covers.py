@@ -2,25 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from pyrqlite._database import versions
-from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import CallOptions, Session, send_query
 from pyrqlite._plan.access import NO_ACCESS
-from pyrqlite._plan.covers import Cover, Layout, Limits, NeedsServer, Row, layouts_of
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, layouts_of
 from pyrqlite._plan.families import Family, families_of
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.answers import take_probe
 from pyrqlite._transaction.dependencies import Dependencies
-from pyrqlite._transaction.digest import Digest, size_of
+from pyrqlite._transaction.digest import encode, size_of
 from pyrqlite._transaction.fetch import (
     FOR_VALIDATION,
+    Group,
     ask_follower,
-    fetch_item,
+    fetch_items,
     limits_for,
     send_as_one,
     unpack_covers,
@@ -102,81 +102,74 @@ class FetchedCovers:
         """Return whether a cover is among the `steps`, or a read has brought it. Raises NeedsServer."""
         if cover in self._refused:
             raise NeedsServer(self._refused[cover])
-        if cover not in self.steps and (seed := self._log.seeds.get(cover)):
-            read_set = self._log.read_set
-            # A read that has run again may show the same, although other columns have changed.
-            read = seed.read
-            if read.time == seed.time and not (read.is_void or read_set.is_doubted(read)):
-                time = max(seed.time, read_set.time or 0)
-                self._add(cover, seed.rows, time)
-                self.has_old_seed |= time < read_set.latest
-        return cover in self.steps
-
-    def _add(self, cover: Cover, rows: Sequence[Row], time: int) -> None:
-        step = CoverStep("", NO_ACCESS, is_local=True, cover=cover)
-        self._fill(step, rows, time)
-        self.steps[cover] = step
+        if cover in self.steps:
+            return True
+        if (seed := self._log.seeds.get(cover)) is None:
+            return False
+        read_set, read = self._log.read_set, seed.read
+        # A read that has run again may show the same, although other columns have changed.
+        if read.time != seed.time or read.is_void or read_set.is_doubted(read):
+            return False
+        time = max(seed.time, read_set.time or 0)
+        self._fill(CoverStep("", NO_ACCESS, is_local=True, cover=cover), seed.rows, time)
+        self.has_old_seed |= time < read_set.latest
+        return True
 
     def _fill(self, step: CoverStep, rows: Sequence[Row], time: int) -> None:
-        step.size = size_of(rows)
-        step.rows, step.time = self.kept.keep(rows, step.size), time
+        step.size = size = size_of(rows)
+        step.rows, step.time = self.kept.keep(rows, size), time
         self._dependencies.watch(self._layouts[step.cover.table], step)
+        self.steps[step.cover] = step
 
     def fetch(self, missing: Sequence[Cover] = ()) -> Flow[None]:
         """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
         if len(missing) > _MOST_COVERS:
             raise NeedsServer("it uses too many rows")
-        session, log = self._session, self._log
-        siblings = (each for cover in missing for each in log.seeds.take_siblings(cover))
-        covers = [each for each in dict.fromkeys([*missing, *siblings]) if each not in self.steps]
+        session, log, steps = self._session, self._log, self.steps
+        covers = {}
+        for cover in missing:
+            for each in (cover, *log.seeds.take_siblings(cover)):
+                if each not in steps:
+                    covers[each] = None
+        database, limits = session.database, limits_for(len(covers) or 1, self.scale)
+        groups, fetches = fetch_items(self._layouts, covers, limits, database.capabilities)
         probe = None if log.read_set.is_empty else log.read_set.probe()
-        request = SqlRequest()
-        clock = request.add(versions.CLOCK)
-        fetched = request.extend(self._items(covers, limits_for(len(covers) or 1, self.scale)))
-        probed = None if probe is None else request.add(probe.item)
-        results, is_of_leader = yield from self._send(request.items, covers)
-        found = yield from unpack_covers(covers, results[fetched])
-        answer = None if probed is None else results[probed]
-        time = take_probe(session, log, results[clock], probe, answer, is_of_leader=is_of_leader)
+        items = [versions.CLOCK, *fetches, probe.item] if probe else [versions.CLOCK, *fetches]
+        results = None
+        if self.read_options is not None and covers and not self._avoids_follower:
+            results = yield from ask_follower(session, items, self.read_options)
+        is_of_leader = results is None
+        if results is not None:
+            log.mark_follower_read()
+        # Without a version table, the clock would fail the fetch too.
+        elif len(covers) == 1 and groups[0][0].columns and database.clock.latest:
+            results = (yield from send_as_one(partial(send_query, session), items)).results
+        else:
+            results = (yield from send_query(session, items)).results
+        found = yield from unpack_covers(groups, results[1:])
+        answer = results[len(items) - 1] if probe else None
+        time = take_probe(session, log, results[0], probe, answer, is_of_leader=is_of_leader)
         self.has_old_seed = False
         for cover, rows in found.items():
             if isinstance(rows, str):
                 self._refused[cover] = rows
-            elif cover not in self.steps:  # another task may have been faster
-                self._add(cover, rows, time)
-
-    def _send(
-        self, items: Sequence[Item], covers: Sequence[Cover]
-    ) -> Flow[tuple[Sequence[Result], bool]]:
-        """Return the results of a fetch, and whether the leader has given them."""
-        session = self._session
-        if self.read_options is not None and covers and not self._avoids_follower:
-            results = yield from ask_follower(session, items, self.read_options)
-            if results is not None:
-                self._log.mark_follower_read()
-                return results, False
-        send = partial(send_query, session)
-        # Without a version table, the clock would fail the fetch too.
-        is_small = len(covers) == 1 and covers[0].columns and session.database.clock.latest
-        return (yield from send_as_one(send, items) if is_small else send(items)).results, True
-
-    def _items(self, covers: Iterable[Cover], limits: Limits) -> list[Item]:
-        capabilities = self._session.database.capabilities
-        return [
-            fetch_item(self._layouts[each.table], each, limits, capabilities) for each in covers
-        ]
+            elif cover not in steps:  # another task may have been faster
+                self._fill(CoverStep("", NO_ACCESS, is_local=True, cover=cover), rows, time)
 
     # Validation
 
-    def refetch(self, steps: Sequence[CoverStep]) -> list[Item]:
-        """Return the statements whose results `find_changes` takes."""
-        return self._items((step.cover for step in steps), FOR_VALIDATION)
+    def refetch(self, steps: Sequence[CoverStep]) -> tuple[list[Group], list[Item]]:
+        """Return the statements that fetch covers again, after their groups. `find_changes` takes the results."""
+        covers = dict.fromkeys([step.cover for step in steps])
+        return fetch_items(
+            self._layouts, covers, FOR_VALIDATION, self._session.database.capabilities
+        )
 
     def find_changes(
-        self, steps: Sequence[CoverStep], results: Sequence[Result]
+        self, steps: Sequence[CoverStep], groups: Sequence[Group], results: Sequence[Result]
     ) -> Flow[dict[CoverStep, NewRows]]:
         """Return the covers that have other rows now. Other tasks get their turns meanwhile."""
-        found = yield from unpack_covers([step.cover for step in steps], results)
+        found = yield from unpack_covers(groups, results)
         changes, work = dict[CoverStep, NewRows](), 0
         for step in steps:
             rows, layout = found[step.cover], self._layouts[step.cover.table]
@@ -208,7 +201,7 @@ class FetchedCovers:
 
 def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:
     """Unlike `==`, this tells 1 from 1.0."""
-    return Digest.of([tuple(before)]).matches([tuple(after)])
+    return encode(tuple(before)) == encode(tuple(after))
 
 
 def _have_same_keys(layout: Layout, before: Sequence[Row], after: Sequence[Row]) -> bool:

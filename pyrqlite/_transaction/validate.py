@@ -126,7 +126,8 @@ def _run_again(
     before, ordered = _arrange(log, asked, replays)
     request, probe = SqlRequest(), log.read_set.probe()
     probed = request.add(probe.item)
-    fetched = request.extend(workspace.covers.refetch(covers) if workspace else ())
+    groups, fetches = workspace.covers.refetch(covers) if workspace else ([], [])
+    fetched = request.extend(fetches)
     spools = sum(step.size for step in asked) > LARGE_RESULT
     places = [(step, _add(request, step, spools)) for step in (*before, *ordered)]
     results: Sequence[Result]
@@ -149,7 +150,9 @@ def _run_again(
         else:
             results[place][0].check()
     changes = (
-        (yield from workspace.covers.find_changes(covers, results[fetched])) if workspace else {}
+        (yield from workspace.covers.find_changes(covers, groups, results[fetched]))
+        if workspace
+        else {}
     )
     time = take_probe(session, log, clock, probe, results[probed])
     if workspace is not None:

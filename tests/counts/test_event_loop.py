@@ -14,8 +14,7 @@ import pytest
 import pyrqlite
 import pyrqlite.aio
 from pyrqlite._plan.covers import Layout
-from pyrqlite._transaction import fetch, workspace
-from pyrqlite._transaction.digest import Digest
+from pyrqlite._transaction import fetch, fetched_covers, workspace
 from tests.counts import catalog
 
 ROWS = 16_000
@@ -41,11 +40,11 @@ def test_each_turn_handles_a_part_of_the_rows(
             turns[-1][name] += rows_in(arguments)
             return function(*arguments, **options)
 
-        monkeypatch.setattr(owner, name, staticmethod(counted) if owner is Digest else counted)
+        monkeypatch.setattr(owner, name, counted)
 
     count(fetch, "unpack_rows", lambda texts: str(texts).count("old "))  # decoded
     count(Layout, "identity", lambda _: 1)  # loaded
-    count(Digest, "of", lambda rows: str(rows).count("old "))  # compared
+    count(fetched_covers, "encode", lambda rows: str(rows).count("old "))  # compared
 
     def next_turn() -> None:
         if turns[-1]:
@@ -67,7 +66,7 @@ def test_each_turn_handles_a_part_of_the_rows(
             await other.close()
 
     asyncio.run(transact())
-    for name in "unpack_rows", "identity", "of":
+    for name in "unpack_rows", "identity", "encode":
         counts = [turn[name] for turn in turns]
         assert sum(counts) >= ROWS, name
         assert max(counts) <= ROWS / 3, name

@@ -301,7 +301,7 @@ SABOTAGES = {
     "returned row changes": ("_transaction.fetched_covers._are_same", returns(True)),
     "INSTEAD OF": (f"{SANDBOX}.TransactionSandbox.mark_stale", returns(None)),
     "read without a row": ("_plan.sandbox_plan._is_only_by_key", returns(True)),
-    "large table": ("_transaction.fetch._texts", returns([])),
+    "large table": ("_transaction.fetch._text", returns("")),
     "unique value": (f"{HOOKS}.duplicates", returns([])),
     "parent": (f"{HOOKS}.parents", returns([])),
     "children": (f"{HOOKS}.children", returns([])),

@@ -256,7 +256,7 @@ def test_dry_runs_end_when_a_fetch_is_cheaper(one: Connection, is_committed: boo
 
 def test_a_large_fetch_lets_other_tasks_run() -> None:
     result = Result(["r"], [""], [[",\n".join(['[1,"some text"]'] * 100_000)]], 0, 0, None)
-    assert len([*unpack_covers([Cover("t")], [result])]) > 5
+    assert len([*unpack_covers([[Cover("t")]], [result])]) > 5
 
 
 def test_one_warning_names_the_cause(one: Connection) -> None:

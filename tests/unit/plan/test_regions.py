@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import cover_regions, regions
+from pyrqlite._plan import cover_regions, covers, regions
 from pyrqlite._plan.covers import Cover, layouts_of
 from pyrqlite._plan.footprint import Footprints
 from pyrqlite._plan.plan import access_of
@@ -126,10 +126,10 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
     "conversions": (regions, "_is_unconverted", lambda *_: True),
     "keys that are blobs": (cover_regions, "bucket_sql", lambda column: f"CAST({column} AS TEXT)"),
     "the other columns of a cover": (
-        cover_regions,
+        covers,
         "_entrances",
-        lambda layout, key, cover: [
-            each for each in layout.lookups if {*each.names} <= {*cover.columns}
+        lambda layout, key, columns: [
+            each for each in layout.lookups if {*each.names} <= {*columns}
         ],
     ),
 }
