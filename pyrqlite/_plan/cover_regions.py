@@ -13,7 +13,7 @@ from math import prod
 from typing import Any, NamedTuple
 
 from pyrqlite._plan.clauses import Operand
-from pyrqlite._plan.covers import Cover, Layout, Row
+from pyrqlite._plan.covers import Cover, Layout, Row, picker_of
 from pyrqlite._plan.regions import BUCKET_MASK, Partition, Region, bucket_sql, has_buckets
 from pyrqlite._plan.terms import Cell, ScopeEntry, Term, compare_unconverted, operands_of
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -65,17 +65,18 @@ def existence_of(layout: Layout, cover: Cover | None) -> set[Region]:
 # The covers of a statement that the server runs. Each table has those of its finest partition.
 
 
-class Match(NamedTuple):
+class Match:
     """Covers: each column of a partition equals one of its operands."""
 
-    partition: Partition
-    operands: Sequence[Sequence[Operand]]
+    def __init__(self, partition: Partition, operands: Sequence[Sequence[Operand]]) -> None:
+        self.partition, self.operands = partition, operands
+        self._pickers = [*map(picker_of, product(*operands))]
 
     def buckets(self, values: Row) -> list[int] | None:
         """Return the buckets of their rows for the values of a statement; None if they may be anywhere."""
         found = []
-        for operands in product(*self.operands):
-            number = self.partition.bucket_of([each.value(values) for each in operands])
+        for pick in self._pickers:
+            number = self.partition.bucket_of(pick(values))
             if number is None:
                 return None
             found.append(number)

@@ -8,6 +8,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
+from pyrqlite._plan.clauses import Operand
 from pyrqlite._plan.packing.columns import MAX_ARGUMENTS, PLAIN, STORED, with_long_reals
 from pyrqlite._plan.regions import Partition, key_partition, lookup_partitions
 from pyrqlite._sql import tree
@@ -29,6 +30,13 @@ def picker(places: Iterable[int]) -> Picker:
             return itemgetter(slice(place, place + 1))
         case several:
             return itemgetter(*several)
+
+
+def picker_of(operands: Sequence[Operand]) -> Picker:
+    """Return the function that finds the values of operands, given those of their statement."""
+    if all(each.number for each in operands):
+        return picker(each.number - 1 for each in operands if each.number)
+    return lambda values: [each.value(values) for each in operands]
 
 
 class NeedsServer(Exception):
@@ -69,7 +77,7 @@ class Shape:
     """All that the covers of a table by the same columns have in common. They differ only in their values."""
 
     def __init__(self, layout: Layout, columns: tuple[str, ...]) -> None:
-        self.columns, self.source = columns, _source(layout.name, columns)
+        self.source = _source(layout.name, columns)
         self.is_unique = columns in layout.keys
         key = layout.by_key
         partitions = [] if key is None else _entrances(layout, key, columns)
@@ -126,6 +134,7 @@ class Layout:
         self.by_existence = Partition.by_existence(self.name)
         self.any_deleted = self.by_existence.unspecified
         self.shape: Callable[[tuple[str, ...]], Shape] = lru_cache(128)(partial(Shape, self))
+        self.fetch_query = lru_cache(128)(self._fetch_query)
 
     def picker(self, names: Iterable[str]) -> Picker:
         """Return the function that takes these columns from a row."""
@@ -173,31 +182,34 @@ class Layout:
         return column is not None and column.affinity == "TEXT"
 
     @cached_property
-    def _key_pickers(self) -> list[tuple[tuple[str, ...], Picker]]:
+    def key_pickers(self) -> list[tuple[tuple[str, ...], Picker]]:
+        """Each of its `keys`, with what takes its values from a row."""
         return [(key, self.picker(key)) for key in self.keys]
 
     def key_values(self, row: Row) -> Row:
         """Return the identity of a row, and its values in all `keys`."""
-        return *self.identity(row), *[value for _, pick in self._key_pickers for value in pick(row)]
+        return *self.identity(row), *[value for _, pick in self.key_pickers for value in pick(row)]
 
     def covers_of(self, row: Row) -> list[Cover]:
         """Return the covers whose only row this is."""
         covers = []
-        for key, pick in self._key_pickers:
+        for key, pick in self.key_pickers:
             if None not in (values := tuple(pick(row))):
                 covers.append(make_cover((self.name, key, values, "", ())))
         return covers
 
-    def fetch_query(self, cover: Cover, limits: Limits, *, long_reals: bool) -> str:
+    def _fetch_query(
+        self, columns: tuple[str, ...], condition: str, limits: Limits, has_exact_reals: bool
+    ) -> str:
         """Return the query for the rows of a cover, as one text: JSON arrays with a comma and a line break between.
 
         If they are too large, it gives 0. Then the server has read no more than the limit. It may give no row.
         """
-        shape, size = self.shape(cover.columns), self._size
-        row = self._packed_with_long_reals if long_reals else self._packed
+        shape, size = self.shape(columns), self._size
+        row = self._pack(STORED if has_exact_reals else with_long_reals(STORED))
         if shape.is_unique:  # to compile a query is most of the server's work for it
             return f"SELECT iif({size} <= {limits.bytes}, {row}, 0) AS r FROM {shape.source}"
-        source = shape.source + cover.condition
+        source = shape.source + condition
         return (
             f"SELECT iif(count(*) <= {limits.rows} AND total(size) <= {limits.bytes}, "
             f"(SELECT coalesce(group_concat({row}, char(44, 10)), '') FROM {source}), 0) AS r "
@@ -209,14 +221,6 @@ class Layout:
         """The statement that stores a fetched row."""
         names, marks = ", ".join(map(quote_name, self.columns)), ",".join("?" * len(self.columns))
         return f"INSERT OR ABORT INTO {quote_name(self.name)} ({names}) VALUES ({marks})"
-
-    @cached_property
-    def _packed(self) -> str:
-        return self._pack(STORED)
-
-    @cached_property
-    def _packed_with_long_reals(self) -> str:
-        return self._pack(with_long_reals(STORED))
 
     def _pack(self, packing: str) -> str:
         rowid = fold(self.table.rowid_name or "")

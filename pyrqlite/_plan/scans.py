@@ -13,7 +13,7 @@ from typing import NamedTuple
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.alike import check_alike
 from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker_of
 from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -22,8 +22,6 @@ from pyrqlite._sql.splice import Edit, splice
 
 _TABLE_FUNCTIONS = ("json_each", "json_tree")
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
-
-_KEY_TYPES = frozenset({int, str, bytes})
 
 
 class Link(NamedTuple):
@@ -63,15 +61,16 @@ class Scan:
         return tuple(sorted(self.terms))
 
     @cached_property
-    def _pick(self) -> Picker:
-        """Takes the values of its cover from those of the statement; none unless each term has one operand."""
+    def pick(self) -> Picker:
+        """What takes the values of its cover from those of the statement; none unless each term has one operand."""
         terms = map(self.terms.__getitem__, self.columns)
         operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
-        if len(operands) < len(self.columns):
-            return picker(())
-        if all(each.number for each in operands):
-            return picker(each.number - 1 for each in operands if each.number)
-        return lambda values: [each.value(values) for each in operands]
+        return picker_of(operands if len(operands) == len(self.columns) else ())
+
+    @cached_property
+    def has_text(self) -> bool:
+        """Whether one of its columns turns numbers into texts."""
+        return any(map(self.layout.is_text, self.columns))
 
     @cached_property
     def is_by_key(self) -> bool:
@@ -83,16 +82,14 @@ class Scan:
         """Its terms that are links."""
         return [term for term in self.terms.values() if isinstance(term, Link)]
 
-    def cover(self, values: Row) -> Cover | None:
-        """Return its cover if these values of the statement give one, without NULL and REAL; else None."""
-        found = tuple(self._pick(values))
-        if found and _KEY_TYPES.issuperset(map(type, found)):
+    def only_cover(self, values: Row) -> Cover | None:
+        """Return its cover if these values of the statement give one key; else None."""
+        if self.is_by_key and (found := tuple(self.pick(values))):
+            for value in found:
+                if value is None or type(value) is float:
+                    return None
             return make_cover((self.layout.name, self.columns, found, "", ()))
         return None
-
-    def only_cover(self, values: Row) -> Cover | None:
-        """Return the same if it is that of a key; else None."""
-        return self.cover(values) if self.is_by_key else None
 
 
 class Scans:

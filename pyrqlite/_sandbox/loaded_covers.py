@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, layouts_of, reduction
+from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, layouts_of, make_cover, reduction
 from pyrqlite._plan.row_keys import LARGEST_KEY, SEQUENCES
 from pyrqlite._plan.scans import Link, Scan
 from pyrqlite._sandbox.attempt import Attempt
@@ -60,9 +60,9 @@ class LoadedCovers:
         new = self._sandbox.load(layout, rows[start:stop], table)
         if columns or condition:  # a whole table covers all keys
             for row in new:
-                for each in layout.covers_of(row):
+                for key, pick in layout.key_pickers:
                     # A plain tuple: the garbage collector would visit a named one again and again.
-                    held[each[:]] = None
+                    held[name, key, pick(row), "", ()] = None
         if stop < len(rows):
             self._progress[cover] = stop
             return False
@@ -76,18 +76,23 @@ class LoadedCovers:
     def look(self, attempt: Attempt, scans: Sequence[Scan], values: Row, tables: set[str]) -> None:
         """Add the missing covers of these scans to the attempt, and their tables to `tables`."""
         found: dict[Scan, list[Cover]] = {}
-        try:
-            for scan in scans:
-                layout = scan.layout
-                tables.add(layout.name)
-                cover = scan.cover(values)
-                if cover is None or scan.condition or layout is not self._layouts.get(layout.name):
+        for scan in scans:
+            layout, given = scan.layout, tuple(scan.pick(values))
+            tables.add(name := layout.name)
+            cover = name, scan.columns, given, "", ()
+            is_plain = not (scan.has_text and float in map(type, given))
+            if is_plain and cover in self.held and name not in self.stale:
+                continue
+            is_plain &= None not in given and layout is self._layouts.get(name)
+            try:
+                if not (is_plain and given) or scan.condition:
                     found[scan] = self._covers(scan, values, found)
                     self._look_for_all(attempt, scan, values, found[scan])
-                elif not self._holds(attempt, layout, cover):
-                    attempt.missing[cover] = None
-        except (NeedsServer, apsw.Error, UnicodeDecodeError) as reason:
-            attempt.refusal = attempt.refusal or str(reason)
+                elif not self._holds(attempt, layout, named := make_cover(cover)):
+                    attempt.missing[named] = None
+            except (NeedsServer, apsw.Error, UnicodeDecodeError) as reason:
+                attempt.refusal = attempt.refusal or str(reason)
+                return
 
     def _look_for_all(self, attempt: Attempt, scan: Scan, values: Row, covers: list[Cover]) -> None:
         """Do that for a scan with any number of covers, with a condition, or after DDL."""

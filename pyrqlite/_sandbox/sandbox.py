@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from operator import attrgetter
 from typing import Any
 
 import apsw
@@ -18,6 +19,7 @@ from pyrqlite._sql.schema import Table
 from pyrqlite.types import Value
 
 Columns = list[tuple[str, str]]  # names and declared types
+_IS_DEFERRED = attrgetter("is_deferred")
 
 
 class Sandbox:
@@ -58,13 +60,16 @@ class Sandbox:
             if (identity := layout.identity(row)) not in self.loaded:
                 self.loaded[identity] = None
                 new.append(tuple(row))
-        if not new:
-            return new
         table = table or layout.table
-        is_small = len(new) == 1 and not table.triggers
         try:
-            with self._keys_deferred(table) if is_small else self.without_actions(table):
-                self.sqlite.executemany(layout.insert, new)
+            if len(new) == 1 and not table.triggers:
+                if table.foreign_keys and self._needs_parents(table):
+                    self._insert_orphan(layout.insert, new[0])
+                else:
+                    self.sqlite.execute(layout.insert, new[0])
+            elif new:
+                with self.without_actions(table):
+                    self.sqlite.executemany(layout.insert, new)
         except (apsw.Error, NeedsServer) as error:
             raise SandboxLost(f"the rows of {layout.name} cannot be copied: {error}") from None
         return new
@@ -102,23 +107,20 @@ class Sandbox:
             for option in options:
                 self.sqlite.config(option, 1)
 
-    @contextmanager
-    def _keys_deferred(self, table: Table) -> Iterator[None]:
-        """Accept a row without its parents, and keep the compiled statements.
+    def _insert_orphan(self, insert: str, row: Row) -> None:
+        """Insert a row without its parents, and keep the compiled statements.
 
         The PRAGMA takes effect when it is compiled. With EXPLAIN it does not run, which would drop them.
         """
-        if not self._needs_parents(table):
-            yield
-            return
+        execute = self.sqlite.execute
         try:
-            self.sqlite.execute("EXPLAIN PRAGMA defer_foreign_keys = 1", can_cache=False).close()
-            yield
+            execute("EXPLAIN PRAGMA defer_foreign_keys = 1", can_cache=False).close()
+            execute(insert, row)
         finally:
-            self.sqlite.execute("EXPLAIN PRAGMA defer_foreign_keys = 0", can_cache=False).close()
+            execute("EXPLAIN PRAGMA defer_foreign_keys = 0", can_cache=False).close()
 
     def _needs_parents(self, table: Table) -> bool:
-        return self.enforces_foreign_keys and not all(key.is_deferred for key in table.foreign_keys)
+        return self.enforces_foreign_keys and not all(map(_IS_DEFERRED, table.foreign_keys))
 
 
 def truncate(entries: dict[Any, None], length: int) -> None:

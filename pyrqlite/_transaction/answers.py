@@ -14,14 +14,17 @@ from pyrqlite._transport.io import Flow
 
 def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool = True) -> int:
     """Take the result of `versions.CLOCK`, and return its time."""
-    if clock.error is None:
-        [[_, version]] = clock.values
-        check_version(session, version, is_of_leader=is_of_leader)
-        log.schema.confirm()
-        # This is the only trace of DDL by a program without the driver.
-        if log.schema.add_version(version):
-            log.read_set.doubt_all(only_repeatable=True)
-    return session.database.clock.read(clock)
+    if clock.error is not None:  # there is no version table yet
+        return 0
+    [[time, version]] = clock.values
+    check_version(session, version, is_of_leader=is_of_leader)
+    log.schema.confirm()
+    # This is the only trace of DDL by a program without the driver.
+    if log.schema.add_version(version):
+        log.read_set.doubt_all(only_repeatable=True)
+    found: int = time or 0
+    session.database.clock.record(found)
+    return found
 
 
 def take_probe(

@@ -13,7 +13,8 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 
 # Like repr, marshal tells 1 from 1.0, but it is much faster. Later formats depend on the identity of objects.
 _MARSHAL_FORMAT = 2
-_HASH_BYTES = 32
+# So many bytes are their own checksum. A hash is made longer, so that they cannot be taken for one.
+_KEPT_BYTES = 63
 
 # The rows of a result; or its counts, or its error, in the form of rows.
 Told = Sequence[tuple[Any, ...]]
@@ -39,8 +40,8 @@ class Digest(NamedTuple):
         is_large: bool = False,
     ) -> Digest:
         """Return the digest of these rows."""
-        form = is_ordered, lists_schema, is_large
-        return cls(_hash(rows, *form), *form)
+        value = _hash(rows, is_ordered, lists_schema, is_large)
+        return tuple.__new__(cls, (value, is_ordered, lists_schema, is_large))
 
     def matches(self, rows: Told) -> bool:
         """Return whether these rows are the same result."""
@@ -58,13 +59,19 @@ def size_of(rows: Iterable[Iterable[Any]]) -> int:
 
 
 def _hash(rows: Told, is_ordered: bool, lists_schema: bool, is_large: bool) -> bytes:
-    encoded: Iterable[bytes] = map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT))
-    if lists_schema:
-        encoded = (row for row in encoded if INTERNAL_PREFIX.encode() not in row)
-    if not is_large:
+    if len(rows) == 1 and not (lists_schema or is_large):
+        data = marshal.dumps(rows[0], _MARSHAL_FORMAT)
+    else:
+        encoded: Iterable[bytes] = map(marshal.dumps, rows, repeat(_MARSHAL_FORMAT))
+        if lists_schema:
+            encoded = (row for row in encoded if INTERNAL_PREFIX.encode() not in row)
+        if is_large:
+            return _hash_each(encoded, is_ordered)
         data = b"".join(encoded if is_ordered else sorted(encoded))
-        # Data that are shorter than a hash cannot be taken for one.
-        return data if len(data) < _HASH_BYTES else sha256(data).digest()
+    return data if len(data) <= _KEPT_BYTES else sha256(data).digest().ljust(_KEPT_BYTES + 1)
+
+
+def _hash_each(encoded: Iterable[bytes], is_ordered: bool) -> bytes:
     if not is_ordered:  # a sum is the same in any order
         return b"%x" % sum(int.from_bytes(sha256(row).digest()) for row in encoded)
     state = sha256()

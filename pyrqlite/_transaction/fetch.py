@@ -11,7 +11,7 @@ from pyrqlite._database.session import CallOptions, Session, send_statements
 from pyrqlite._plan.covers import Cover, Layout, Layouts, Limits, NeedsServer, Row
 from pyrqlite._plan.packing.read import unpack_rows
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item, loads
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.splice import Edit, splice
@@ -59,14 +59,26 @@ def limits_for(covers: int, scale: int = 1) -> Limits:
 
 def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> Item:
     """Return the statement that fetches a cover."""
-    text = layout.fetch_query(cover, limits, long_reals=not capabilities.has_exact_json_reals)
+    text = layout.fetch_query(
+        cover.columns, cover.condition, limits, capabilities.has_exact_json_reals
+    )
     return _item(text, cover.values)
 
 
 def fetch_items(
-    layouts: Layouts, covers: Iterable[Cover], limits: Limits, capabilities: Capabilities
+    layouts: Layouts, covers: Sequence[Cover], limits: Limits, capabilities: Capabilities
 ) -> tuple[list[Group], list[Item]]:
     """Return the statements that fetch covers, and the covers of each."""
+    groups: list[Group] = [covers] if len(covers) == 1 else _groups(covers)
+    items, is_exact = [], capabilities.has_exact_json_reals
+    for each in groups:
+        table, columns, values, condition, _ = each[0]
+        text = layouts[table].fetch_query(columns, condition, limits, is_exact)
+        items.append(_item(text, values) if len(each) == 1 else _for_each(text, each))
+    return groups, items
+
+
+def _groups(covers: Iterable[Cover]) -> list[Group]:
     groups: list[Group] = []
     latest: dict[tuple[object, ...], list[Cover]] = {}
     for cover in covers:
@@ -76,12 +88,7 @@ def fetch_items(
             groups.append(group := [])
             latest[shape] = group
         group.append(cover)
-    items, long_reals = [], not capabilities.has_exact_json_reals
-    for each in groups:
-        first = each[0]
-        text = layouts[first.table].fetch_query(first, limits, long_reals=long_reals)
-        items.append(_item(text, first.values) if len(each) == 1 else _for_each(text, each))
-    return groups, items
+    return groups
 
 
 def _for_each(query: str, covers: Group) -> Item:
@@ -124,9 +131,10 @@ def _item(text: str, values: Sequence[Value]) -> Item:
 
 def fetch_statement(covers: Mapping[Cover, Layout], capabilities: Capabilities) -> Statement:
     """Return an ordinary query of one row, with a value for each cover. The covers share its placeholders."""
-    long_reals = not capabilities.has_exact_json_reals
+    is_exact = capabilities.has_exact_json_reals
     queries = (
-        covers[each].fetch_query(each, LARGEST_LIMITS, long_reals=long_reals) for each in covers
+        layout.fetch_query(each.columns, each.condition, LARGEST_LIMITS, is_exact)
+        for each, layout in covers.items()
     )
     return parse_once("SELECT " + ", ".join(f"({query}) AS r" for query in queries))
 
@@ -192,7 +200,7 @@ def ask_follower(
 
 def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
     """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
-    return unpack_rows([_text(cover, result, result.values[0] if result.values else None)])
+    return _rows(_text(cover, result, result.values[0] if result.values else None))
 
 
 def unpack_covers(
@@ -207,7 +215,7 @@ def unpack_covers(
             try:
                 text = _text(cover, result, row)
                 for part in (text,) if len(text) < _CHARACTERS_AT_ONCE else _parts(text):
-                    rows += unpack_rows([part])
+                    rows += _rows(part)
                     if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
                         work = 0
                         yield Sleep(0)
@@ -215,6 +223,12 @@ def unpack_covers(
             except NeedsServer as reason:
                 found[cover] = str(reason)
     return found
+
+
+def _rows(text: str) -> Sequence[Row]:
+    if text.rfind("[") == 0:  # one row, without a blob
+        return [tuple(loads(text))]
+    return unpack_rows([text])
 
 
 def _parts(text: str) -> Iterator[str]:

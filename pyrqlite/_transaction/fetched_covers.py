@@ -126,11 +126,9 @@ class FetchedCovers:
         if len(missing) > _MOST_COVERS:
             raise NeedsServer("it uses too many rows")
         session, log, steps = self._session, self._log, self.steps
-        covers = {}
-        for cover in missing:
-            for each in (cover, *log.seeds.take_siblings(cover)):
-                if each not in steps:
-                    covers[each] = None
+        covers = log.seeds.with_siblings(missing)
+        if len(covers) > 1 or (covers and covers[0] in steps):
+            covers = [each for each in dict.fromkeys(covers) if each not in steps]
         database, limits = session.database, limits_for(len(covers) or 1, self.scale)
         groups, fetches = fetch_items(self._layouts, covers, limits, database.capabilities)
         probe = None if log.read_set.is_empty else log.read_set.probe()
@@ -142,7 +140,7 @@ class FetchedCovers:
         if results is not None:
             log.mark_follower_read()
         # Without a version table, the clock would fail the fetch too.
-        elif len(covers) == 1 and groups[0][0].columns and database.clock.latest:
+        elif len(covers) == 1 and covers[0].columns and database.clock.latest:
             results = (yield from send_as_one(partial(send_query, session), items)).results
         else:
             results = (yield from send_query(session, items)).results
@@ -160,7 +158,7 @@ class FetchedCovers:
 
     def refetch(self, steps: Sequence[CoverStep]) -> tuple[list[Group], list[Item]]:
         """Return the statements that fetch covers again, after their groups. `find_changes` takes the results."""
-        covers = dict.fromkeys([step.cover for step in steps])
+        covers = [*dict.fromkeys([step.cover for step in steps])]
         return fetch_items(
             self._layouts, covers, FOR_VALIDATION, self._session.database.capabilities
         )

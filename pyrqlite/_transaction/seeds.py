@@ -63,12 +63,16 @@ class Seeds:
         self._rows = self._bytes = 0
         return self._known.get(cover)
 
-    def take_siblings(self, cover: Cover) -> list[Cover]:
-        """Return, once, the rows that were read with this one. A program that changes one often changes all."""
-        siblings = self._siblings.get(cover, [])
-        for each in siblings:
-            self._siblings.pop(each, None)
-        return siblings
+    def with_siblings(self, covers: Sequence[Cover]) -> Sequence[Cover]:
+        """Add, once, the rows that were read with these. A program that changes one often changes all."""
+        if not self._siblings:
+            return covers
+        found = [*covers]
+        for cover in covers:
+            for each in self._siblings.get(cover, ()):
+                self._siblings.pop(each, None)
+                found.append(each)
+        return found
 
     def _index(self, read: _SeedRead) -> None:
         seed, found, layout = read.seed, read.found, read.seed.scan.layout
