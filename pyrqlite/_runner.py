@@ -10,6 +10,7 @@ from collections.abc import Callable
 from concurrent import futures
 from typing import TypeVar
 
+from pyrqlite._database.groups import send_in_group
 from pyrqlite._forks import fork_barrier
 from pyrqlite._transport.io import (
     Flow,
@@ -45,7 +46,11 @@ def run(
             answer: Response | list[SendResult] | None = None
             try:
                 if isinstance(step, Send):
-                    answer = send(step.node, _watched(step, send, sleep, send_all))
+                    request = _watched(step, send, sleep, send_all)
+                    if request.part is None:
+                        answer = send(step.node, request)
+                    else:
+                        answer = send_in_group(step.node, request, send)
                 elif isinstance(step, Sleep) and step.wakeup is not None:
                     futures.wait([step.wakeup], step.seconds)
                 elif isinstance(step, Sleep):

@@ -7,7 +7,7 @@ and sends or throws the outcome into the flow, as the step's class says.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Hashable, Mapping, Sequence
 from concurrent.futures import Future
 from functools import lru_cache
 from types import MappingProxyType
@@ -73,6 +73,20 @@ class Download(Protocol):
         """Take the next bytes; raises LocalFailure."""
 
 
+class Part(Protocol):
+    """What a request adds to a group (`_database/groups.py`). Only parts of one `kind` are merged.
+
+    The kind has to tell clusters and users apart. The node and the target of the requests are compared anyway.
+    """
+
+    kind: Hashable
+
+    def merge(self, parts: Sequence[Any], request: Request) -> tuple[Request, Split]:
+        """Return one request for several parts, and how to split its response. `request` is that of the first."""
+
+
+# Returns the response that each part would have got alone; None for one that was not run, and has to go alone.
+Split = Callable[["Response"], Sequence["Response | None"]]
 # Those of a URL. True is a flag without a value; False and None are left out.
 Parameters = Mapping[str, str | bool | None]
 # Where a socket connects to, as `socket.getaddrinfo` gives it.
@@ -106,6 +120,8 @@ class Request(NamedTuple):
     is_cancelled: Callable[[], bool] | None = None
     # It goes to one of these addresses of the node. If this is None, the transport looks the host up.
     addresses: tuple[Address, ...] | None = None
+    # It may share a request with others.
+    part: Part | None = None
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.
     watch: Watch | None = None

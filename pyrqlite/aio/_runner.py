@@ -19,6 +19,7 @@ from pyrqlite._transport.io import (
     TransportError,
     interrupt,
 )
+from pyrqlite.aio._groups import send_in_group
 from pyrqlite.node import Node
 
 T = TypeVar("T")
@@ -35,7 +36,11 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
             answer: Response | list[SendResult] | None = None
             try:
                 if isinstance(step, Send):
-                    answer = await send(step.node, _watched(step, send))
+                    request = _watched(step, send)
+                    if request.part is None:
+                        answer = await send(step.node, request)
+                    else:
+                        answer = await send_in_group(step.node, request, send)
                 elif isinstance(step, Sleep):
                     await _sleep(step)
                 else:

@@ -1,0 +1,334 @@
+"""Requests that wait at the same time go as one, and each keeps its own outcome, deadline and cancellation."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import queue
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import CancelledError, Future
+from typing import Any
+
+import pytest
+
+from pyrqlite import _runner
+from pyrqlite._database import groups
+from pyrqlite._transport.io import (
+    AnswerLost,
+    Flow,
+    Interrupted,
+    NodeUnresponsive,
+    NotSent,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    Split,
+)
+from pyrqlite.aio import _runner as aio_runner
+from pyrqlite.node import Node
+from tests.support import worlds
+
+NODE = Node("http", "a", 4001)
+SECONDS = 20.0
+IS_SLOW = groups._Lane.is_slow
+
+
+class Word:
+    """A part whose response is its own body. One that is `-` is not run in a group."""
+
+    kind = "word"
+
+    def __init__(self, text: bytes) -> None:
+        self.text = text
+
+    def merge(self, parts: Sequence[Word], request: Request) -> tuple[Request, Split]:
+        def split(response: Response) -> list[Response | None]:
+            words = response.body.split()
+            return [None if each == b"-" else response._replace(body=each) for each in words]
+
+        return request._replace(body=b" ".join(each.text for each in parts)), split
+
+
+class Sent:
+    """A request that has reached the transport, and stays there until the test ends it."""
+
+    def __init__(self, request: Request) -> None:
+        self.request, self.body = request, request.body
+        self.outcome: Future[Response] = Future()
+
+    def answer(self) -> None:
+        self.outcome.set_result(Response(200, {}, self.body or b"", NODE))
+
+
+class Callers:
+    """Threads or tasks that each send one word."""
+
+    def __init__(self, are_tasks: bool) -> None:
+        self.are_tasks = are_tasks
+        self.joined = threading.Semaphore(0)
+        self.interruptions: dict[bytes, bool] = {}
+        self.requests: queue.SimpleQueue[Sent] = queue.SimpleQueue()
+
+    def flow(self, word: bytes, watch: Any = None, **fields: Any) -> Flow[bytes]:
+        request = Request("POST", "/", word, RequestKind.WRITE, SECONDS, part=Word(word))
+        try:
+            response: Response = yield Send(NODE, request._replace(**fields), watch)
+        except Interrupted as interrupted:
+            self.interruptions[word] = interrupted.sent
+            raise
+        return response.body
+
+    def send(self, _: Node, request: Request) -> Response:
+        self.requests.put(sent := Sent(request))
+        return sent.outcome.result(SECONDS)
+
+    async def send_async(self, _: Node, request: Request) -> Response:
+        self.requests.put(sent := Sent(request))
+        return await asyncio.wrap_future(sent.outcome)
+
+    def begin(self, word: bytes, **fields: Any) -> Future[bytes]:
+        flow = self.flow(word, **fields)
+        if self.are_tasks:
+            running = aio_runner.run(flow, self.send_async)
+            return asyncio.run_coroutine_threadsafe(running, worlds.loop())
+        result: Future[bytes] = Future()
+
+        def run() -> None:
+            try:
+                result.set_result(_runner.run(flow, self.send))
+            except Exception as error:
+                result.set_exception(error)
+
+        threading.Thread(target=run, daemon=True).start()
+        return result
+
+    def join(self, word: bytes, **fields: Any) -> Future[bytes]:
+        result = self.begin(word, **fields)
+        assert self.joined.acquire(timeout=SECONDS)
+        return result
+
+    def next(self) -> Sent:
+        return self.requests.get(timeout=SECONDS)
+
+    def behind_one(self, *words: bytes, **fields: Any) -> tuple[Sent, list[Future[bytes]]]:
+        """Return the request that is under way, and the results of the words that wait for it."""
+        self.join(b"first")
+        return self.next(), [self.join(word, **fields) for word in words]
+
+
+@pytest.fixture(params=[False, True], ids=["threads", "tasks"])
+def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callers]:
+    made, join = Callers(request.param), groups.Lanes.join
+
+    def counted(lanes: groups.Lanes, member: groups.Member) -> bool:
+        try:
+            return join(lanes, member)
+        finally:
+            made.joined.release()
+
+    monkeypatch.setattr(groups.Lanes, "join", counted)
+    # Members still wake up as often as ever, but no request is ever slow.
+    monkeypatch.setattr(groups._Lane, "is_slow", lambda _: False)
+    monkeypatch.setattr(Word, "kind", object())
+    yield made
+    assert made.requests.empty()
+
+
+only_tasks = pytest.mark.parametrize("callers", [True], indirect=True, ids=["tasks"])
+only_threads = pytest.mark.parametrize("callers", [False], indirect=True, ids=["threads"])
+
+
+def results(futures: Sequence[Future[bytes]]) -> list[bytes]:
+    return [each.result(SECONDS) for each in futures]
+
+
+def answered(sent: Sent) -> bytes | None:
+    sent.answer()
+    return sent.body
+
+
+def test_those_that_arrive_meanwhile_go_in_the_next_request(callers: Callers) -> None:
+    first, waiting = callers.behind_one(b"a", b"b", b"c")
+    assert answered(first) == b"first"
+    second = callers.next()
+    waiting += [callers.join(b"d"), callers.join(b"e")]
+    assert [answered(second), answered(callers.next())] == [b"a b c", b"d e"]
+    assert results(waiting) == [b"a", b"b", b"c", b"d", b"e"]
+
+
+def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
+    first, waiting = callers.behind_one(b"a", b"-")
+    first.answer()
+    assert [answered(callers.next()), answered(callers.next())] == [b"a -", b"-"]
+    assert results(waiting) == [b"a", b"-"]
+
+
+def test_a_full_group_does_not_wait_for_the_one_before(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(groups, "MOST_MEMBERS", 2)
+    first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
+    first.answer()
+    assert {answered(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
+    assert results(waiting) == [b"a", b"b", b"c", b"d"]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"body": b"x" * 100_000}, {"timeout": 0.5}, {"path": "/other"}],
+    ids=["large", "little time", "other target"],
+)
+def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any]) -> None:
+    first, _ = callers.behind_one()
+    own = callers.begin(b"a", **fields)
+    assert answered(callers.next()) == own.result(SECONDS)
+    first.answer()
+
+
+def test_a_slow_request_loses_the_turn(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(groups._Lane, "is_slow", IS_SLOW)
+    stuck, [waiting] = callers.behind_one(b"a")
+    assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
+    stuck.answer()
+
+
+@pytest.mark.parametrize("error", [NotSent("no"), AnswerLost(timed_out=True), NodeUnresponsive()])
+def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exception) -> None:
+    first, waiting = callers.behind_one(b"a", b"b")
+    first.answer()
+    callers.next().outcome.set_exception(error)
+    a, b = (each.exception(SECONDS) for each in waiting)
+    assert a is not b
+    assert [(type(each), str(each), vars(each)) for each in (a, b)] == [
+        (type(error), str(error), vars(error))
+    ] * 2
+
+
+def test_a_deadline_ends_only_its_member(callers: Callers) -> None:
+    first, _ = callers.behind_one()
+    hasty, patient = callers.join(b"a", until=time.monotonic() + 0.3), callers.join(b"b")
+    first.answer()
+    group = callers.next()
+    assert (group.request.timeout, group.request.until) == (SECONDS, None)
+    error = hasty.exception(SECONDS)
+    assert isinstance(error, AnswerLost)
+    assert error.timed_out
+    assert (answered(group), patient.result(SECONDS)) == (b"a b", b"b")
+
+
+@only_threads
+def test_the_watch_of_a_member_decides_for_its_group(callers: Callers) -> None:
+    def watch() -> Flow[bool]:
+        yield from ()
+        return False
+
+    first, waiting = callers.behind_one(b"a", b"b", watch=watch)
+    first.answer()
+    group = callers.next()
+    assert group.request.watch is not None
+    assert group.request.watch() is False
+    group.answer()
+    results(waiting)
+
+
+def cancel(future: Future[bytes]) -> None:
+    future.cancel()
+    for _ in range(3):  # the task ends within so many rounds of its loop
+        worlds.wait_for(asyncio.sleep(0))
+    with pytest.raises(CancelledError):
+        future.result()
+
+
+@only_tasks
+def test_a_cancellation_ends_only_its_member(callers: Callers) -> None:
+    sender = callers.join(b"first")
+    callers.next()
+    unsent, sent, other = (callers.join(word) for word in (b"a", b"b", b"c"))
+    cancel(unsent)
+    cancel(sender)
+    group = callers.next()
+    cancel(sent)
+    assert (answered(group), other.result(SECONDS)) == (b"b c", b"c")
+    assert callers.interruptions == {b"first": True, b"a": False, b"b": True}
+
+
+@only_tasks
+def test_a_blocking_call_does_not_wait_for_the_loop_that_it_stops(callers: Callers) -> None:
+    async def block() -> bytes:
+        return _runner.run(callers.flow(b"a"), callers.send)
+
+    first, _ = callers.behind_one()
+    blocking = asyncio.run_coroutine_threadsafe(block(), worlds.loop())
+    assert answered(callers.next()) == blocking.result(SECONDS) == b"a"
+    first.answer()
+
+
+def echo(_: Node, request: Request) -> Response:
+    return Response(200, {}, request.body or b"", NODE)
+
+
+def at_once(callers: Callers, word: bytes) -> bytes:
+    """Send a word from this thread, which must not have to wait."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(groups.Lanes, "seconds_to_wait")
+        return _runner.run(callers.flow(word), echo)
+
+
+@only_threads
+def test_a_signal_handler_does_not_wait_for_the_request_that_it_interrupts(
+    callers: Callers,
+) -> None:
+    def send(node: Node, request: Request) -> Response:
+        assert at_once(callers, b"inner") == b"inner"
+        return echo(node, request)
+
+    assert _runner.run(callers.flow(b"outer"), send) == b"outer"
+
+
+@only_threads
+def test_ctrl_c_in_the_sender_passes_the_turn_on(callers: Callers) -> None:
+    waiting: list[Future[bytes]] = []
+
+    def send(node: Node, request: Request) -> Response:
+        assert callers.joined.acquire(timeout=SECONDS)
+        waiting.extend(map(callers.join, (b"a", b"b")))
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        _runner.run(callers.flow(b"first"), send)
+    assert answered(callers.next()) == b"a b"
+    assert results(waiting) == [b"a", b"b"]
+
+
+@only_threads
+def test_without_a_new_thread_the_members_go_one_by_one(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    first, waiting = callers.behind_one(b"a", b"b")
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    first.answer()
+    assert [answered(callers.next()), answered(callers.next())] == [b"a", b"b"]
+    assert results(waiting) == [b"a", b"b"]
+
+
+@only_threads
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="it needs fork")
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Callers) -> None:
+    first, waiting = callers.behind_one(b"a", b"b")
+    if (child := os.fork()) == 0:
+        status = 1
+        try:
+            status = at_once(callers, b"child") != b"child"
+        finally:
+            os._exit(status)
+    assert os.waitpid(child, 0)[1] == 0
+    first.answer()
+    assert answered(callers.next()) == b"a b"
+    results(waiting)
