@@ -13,7 +13,7 @@ from typing import Any
 from pyrqlite._database.session import CallOptions, Session
 from pyrqlite._plan.counts import changing_call
 from pyrqlite._plan.determinism.constants import Constants
-from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze
+from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, time_text
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.syntax import ends_with_returning
@@ -55,7 +55,10 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
 
 
 def _adapt(values: Sequence[Any]) -> Sequence[Value]:
-    return [value if type(value) in AS_THEY_ARE else adapt(value) for value in values]
+    for value in values:
+        if type(value) not in AS_THEY_ARE:
+            return [each if type(each) in AS_THEY_ARE else adapt(each) for each in values]
+    return [*values]
 
 
 def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
@@ -101,12 +104,15 @@ def prepare(
     statement, schema = plan.statement, plan.schema
     frozen, completed, given = statement, plan, rows
     # The server does not replace clocks in a write with RETURNING: its parser never sees it.
-    if options.freeze or statement.has_returning:
+    if (options.freeze or statement.has_returning) and not plan.is_constant:
         _check(session, plan.constants, options)
         completed, calls = plan.completed or plan, plan.constants.calls
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
         is_read = statement.kind is StatementKind.READ and not constant
-        if completed is not plan or calls.uses_state or (calls.all and not is_read):
+        if len(rows) == 1 and (times := completed.with_bound_times):
+            now = time_text(_now(session))
+            frozen, rows = times.statement, [[*rows[0], *map(now.__getitem__, times.parts)]]
+        elif completed is not plan or calls.uses_state or (calls.all and not is_read):
             sources, original = context(session, schema), (statement, plan.calls)
             if state is not None:
                 sources = replace(sources, connection=state)
@@ -141,12 +147,15 @@ def _check(session: Session, constants: Constants, options: CallOptions) -> None
             warn(cause.message, DeterminismWarning)
 
 
+def _now(session: Session) -> datetime:
+    return datetime.fromtimestamp((session.options.clock or time.time)(), UTC)
+
+
 def context(session: Session, schema: Schema | None) -> Context:
     """Return the sources of frozen values: the client's clock, random bytes, the connection's last counts."""
     state = session.state
-    clock = session.options.clock or time.time
     return Context(
-        datetime.fromtimestamp(clock(), UTC),
+        _now(session),
         os.urandom,
         ConnectionValues(state.last_insert_rowid, state.changes, state.total_changes),
         schema,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -140,7 +141,8 @@ def _notes(session: Session, table: Table) -> list[Item]:
     return watermark_and_record(session.database.clock, [Region.sequence(fold(table.name))])
 
 
-class KeyedRows(NamedTuple):
+@dataclass(slots=True)
+class KeyedRows:
     """A write, after the driver has decided where the keys of its new rows come from."""
 
     plan: WritePlan

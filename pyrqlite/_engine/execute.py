@@ -45,6 +45,7 @@ from pyrqlite._transaction.violations import resolve_violation
 from pyrqlite._transaction.write import find_rowid
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
+    DatabaseError,
     OperationalError,
     ProgrammingError,
     SerializationError,
@@ -76,12 +77,10 @@ def _execute_after_check(
 def _execute(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
-    in_transaction = session.transaction is not None or session.mode.is_always_open
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
-    transaction = session.for_statement(writes=False) if in_transaction else None
-    if transaction is not None:
+    if (transaction := session.for_statement(writes=False)) is not None:
         return execute_in(
             session, transaction, statement, [adapt_row(statement, parameters)], options
         )
@@ -105,29 +104,58 @@ def execute_with_state(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks."""
-    state, schema = session.state, session.database.schema_cache.schema
-    if session.is_pipelined:
+    return (_write_rows if statement.is_dml else _dispatch)(session, statement, rows, options)
+
+
+def _write_rows(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Run an INSERT, REPLACE, UPDATE or DELETE, and record its counts."""
+    state = session.state
+    if session.pipelines:
         statement, rows = drop_returning(statement, rows)
-    elif statement.verb == "DROP" and state.foreign_keys is not False:
-        # Its foreign keys say whether it counts rows.
-        yield from current_schema(session)
-        schema = _known_schema(session)
-    if state.pending_rowid is not None and reads_rowid(plan(statement, schema).calls):
-        yield from find_rowid(session, session.transaction, state.pending_rowid)
-    is_counted = statement.kind is StatementKind.WRITE and bool(rows)
+    if statement.calls_state:
+        yield from _find_last_rowid(session, statement)
+    given = statement
     try:
-        outcome = yield from _dispatch(session, statement, rows, options)
+        if statement.is_temporary or state.settings:
+            statement = yield from _admit(session, statement, options)
+        flow = _in_transaction(session, statement, rows, options, not options.queue)
+        outcome = yield from flow or _write_at_once(session, statement, rows, options)
     except BaseException as error:
-        if is_counted:
-            state.record_failure(
-                error, WritePlan.of(statement, _known_schema(session)).counts, len(rows)
-            )
+        if rows:
+            counts = WritePlan.of(given, _known_schema(session)).counts
+            state.record_failure(error, counts, len(rows))
         raise
-    if is_counted:
+    if rows:
         state.record(outcome)
-    elif writes_internally(statement, schema, has_keys_off=state.foreign_keys is False):
-        state.forget()
     return outcome
+
+
+def _write_at_once(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Write rows outside of the program's transactions."""
+    if session.options.exactly_once and statement.has_returning and not options.queue:
+        # Other writers can defeat any transaction, but not a statement that is sent as it is.
+        with suppress(SerializationError):
+            policy = conflict_retry(_RETURNING_ATTEMPTS)
+            return (yield from _write_in_transaction(session, statement, rows, options, policy))
+    try:
+        return (yield from write(session, statement, rows, options))
+    except KeysOffError:
+        policy = conflict_retry()
+    except DatabaseError as caught:
+        error = yield from resolve_violation(session, None, statement, caught)
+        raise error from error.__cause__
+    return (yield from _write_in_transaction(session, statement, rows, options, policy))
+
+
+def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]:
+    """Find the rowid of the last INSERT, if it is not known yet and a statement asks for it."""
+    pending = session.state.pending_rowid
+    if pending and reads_rowid(plan(statement, session.database.schema_cache.schema).calls):
+        yield from find_rowid(session, session.transaction, pending)
 
 
 def _known_schema(session: EngineSession) -> Schema | None:
@@ -137,7 +165,50 @@ def _known_schema(session: EngineSession) -> Schema | None:
     return session.database.schema_cache.schema
 
 
+def _admit(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[Statement]:
+    """Return a statement as the PRAGMAs of the connection need it. Raises NotSupportedError."""
+    session.drop_refused()
+    refuse(statement)
+    if session.state.settings:
+        statement = yield from apply_settings(session, statement)
+        yield from check_settings(session, statement, options)
+    return statement
+
+
+def _in_transaction(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, writes: bool
+) -> Flow[Outcome] | None:
+    """Return the flow that runs a statement in its transaction; None if it has none."""
+    if not session.mode.like_sqlite3:
+        transaction = session.for_statement(writes=writes)
+        return transaction and execute_in(session, transaction, statement, rows, options)
+    was_open = session.transaction is not None and session.transaction.is_open
+    # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
+    transaction = session.for_statement(writes=writes and not begins_with_common_tables(statement))
+    if transaction is None:
+        return None
+    flow = execute_in(session, transaction, statement, rows, options)
+    return flow if was_open else _execute_first(session, transaction, flow)
+
+
 def _dispatch(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Run any other statement. DDL may change the counts of the connection."""
+    state, schema = session.state, session.database.schema_cache.schema
+    if statement.verb == "DROP" and state.foreign_keys is not False and not session.pipelines:
+        # Its foreign keys say whether it counts rows.
+        yield from current_schema(session)
+        schema = _known_schema(session)
+    if statement.calls_state:
+        yield from _find_last_rowid(session, statement)
+    outcome = yield from _by_kind(session, statement, rows, options)
+    if writes_internally(statement, schema, has_keys_off=state.foreign_keys is False):
+        state.forget()
+    return outcome
+
+
+def _by_kind(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Pass a statement to the module for its kind."""
@@ -147,36 +218,15 @@ def _dispatch(
     session.drop_refused()
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
         return (yield from answer_setting(session, statement, options))
-    refuse(statement)
-    if session.state.settings:
-        statement = yield from apply_settings(session, statement)
-        yield from check_settings(session, statement, options)
+    statement = yield from _admit(session, statement, options)
     if is_maintenance(statement) and not _is_in_sqlite_transaction(session):
         # An open transaction stays open: its commit still has to validate what it has read.
         prepared = prepare(session, plan(statement, None), rows, options)
         return (yield from _execute_other(session, prepared, options))
-    writes = (kind is StatementKind.WRITE and not options.queue) or statement.locks
-    was_open = session.transaction is not None and session.transaction.is_open
-    # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
-    begins = writes and not (session.mode.like_sqlite3 and begins_with_common_tables(statement))
-    transaction = session.for_statement(writes=begins)
-    if transaction is not None:
-        flow = execute_in(session, transaction, statement, rows, options)
-        return (yield from (flow if was_open else _execute_first(session, transaction, flow)))
+    if flow := _in_transaction(session, statement, rows, options, statement.locks):
+        return (yield from flow)
     if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
         options = options.replace(has_keys_off=True)
-    if session.options.exactly_once and statement.has_returning and not options.queue:
-        # Other writers can defeat any transaction, but not a statement that is sent as it is.
-        with suppress(SerializationError):
-            policy = conflict_retry(_RETURNING_ATTEMPTS)
-            return (yield from _write_in_transaction(session, statement, rows, options, policy))
-    if kind is StatementKind.WRITE:
-        flow = resolve_violation(session, None, statement, write(session, statement, rows, options))
-        try:
-            return (yield from flow)
-        except KeysOffError:
-            policy = conflict_retry()
-            return (yield from _write_in_transaction(session, statement, rows, options, policy))
     schema = None
     if kind is StatementKind.DEFINITION and may_choose_rows(statement):
         session.database.expire_schema()  # DDL asserts no definitions
@@ -221,7 +271,7 @@ def _execute_other(
 def _execute_first(
     session: EngineSession, transaction: Transaction, flow: Flow[Outcome]
 ) -> Flow[Outcome]:
-    """Run the statement that opens a transaction. As in `sqlite3`, some errors leave none open.
+    """Run the statement that opens a transaction with a level of `sqlite3`. As there, some errors leave none open.
 
     A program that then creates the missing table does not expect that it has to commit this.
     """
@@ -229,7 +279,7 @@ def _execute_first(
         return (yield from flow)
     except (ProgrammingError, OperationalError) as error:
         is_refused = session.mode.begins_with_lock and not transaction.lock.is_taken
-        if session.mode.like_sqlite3 and (is_refused or isinstance(error, ProgrammingError)):
+        if is_refused or isinstance(error, ProgrammingError):
             transaction.discard()
             yield from release_locks(session)
         raise

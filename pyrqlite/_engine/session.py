@@ -8,11 +8,9 @@ from weakref import ref
 
 from pyrqlite._database.session import Session
 from pyrqlite._plan.access import Access
-from pyrqlite._transaction.transaction import Status, Transaction
+from pyrqlite._transaction.transaction import COMMITTING, ENDED, IDLE, REFUSED, Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import Error, OperationalError
-
-_NOT_OPEN = (Status.COMMITTING, Status.ENDED)
 
 
 class OpenStream(Protocol):
@@ -39,11 +37,11 @@ class EngineSession(Session):
     def transaction(self) -> Transaction | None:
         """The transaction that takes statements, or waits for a rollback; None between transactions."""
         transaction = self._transaction
-        if transaction is not None and transaction.status in _NOT_OPEN:
-            if transaction.status is Status.ENDED:
-                self._transaction = None
-            return None
-        return transaction
+        if transaction is None or transaction.takes_statements:
+            return transaction
+        if (status := transaction.status) is ENDED:
+            self._transaction = None
+        return None if status is ENDED or status is COMMITTING else transaction
 
     def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
         """Begin an explicit transaction.
@@ -70,10 +68,12 @@ class EngineSession(Session):
 
         `writes` says whether the statement writes rows. Returns None if it is applied at once.
         """
-        mode, transaction = self.mode, self.drop_refused()
-        if mode.like_sqlite3 and transaction is not None and transaction.status is Status.IDLE:
+        mode, transaction = self.mode, self._transaction
+        if transaction is not None and not transaction.takes_statements:
+            transaction = self.drop_refused()
+        if mode.like_sqlite3 and transaction is not None and transaction.status is IDLE:
             transaction = transaction.resume(writes=writes)
-        if transaction is None and not mode.autocommit and (writes or mode.is_always_open):
+        if transaction is None and not mode.autocommit and (writes or not mode.like_sqlite3):
             transaction = Transaction(self, mode.isolation, is_explicit=mode.like_sqlite3)
             self._transaction = transaction
         return transaction
@@ -84,7 +84,7 @@ class EngineSession(Session):
         The program goes on, or runs it again, as with PostgreSQL.
         """
         transaction = self.transaction
-        if transaction is not None and transaction.status is Status.REFUSED:
+        if transaction is not None and transaction.status is REFUSED:
             transaction.discard()
             return None
         return transaction

@@ -25,6 +25,7 @@ class KeyChanges(NamedTuple):
     largest: int = 0  # of the keys that it gives to that table
 
 
+NO_CHANGES = KeyChanges()
 ANY_KEYS = KeyChanges(unknown=frozenset({EVERYTHING}))
 
 
@@ -51,7 +52,7 @@ class KeyChangesPlan(NamedTuple):
 def plan_key_changes(statement: Statement, schema: Schema | None) -> KeyChangesPlan:
     """Return what a statement does to keys, with its triggers and foreign keys."""
     if statement.kind is not StatementKind.WRITE:
-        return KeyChangesPlan(KeyChanges())
+        return KeyChangesPlan(NO_CHANGES)
     node = statement.tree
     found = None if schema is None else footprint(statement, schema)
     if found is None or SEQUENCES in found.written or isinstance(node, tree.Unknown):
@@ -63,7 +64,10 @@ def plan_key_changes(statement: Statement, schema: Schema | None) -> KeyChangesP
     )
     reduced = found.deleted if is_plain else found.written
     if not isinstance(node, tree.Insert) or table is None:
-        return KeyChangesPlan(KeyChanges(found.rekeyed, reduced))
+        has_changes = found.rekeyed or reduced
+        return KeyChangesPlan(KeyChanges(found.rekeyed, reduced) if has_changes else NO_CHANGES)
+    if table.rowid_column is None and not (found.rekeyed or reduced or node.upserts):
+        return KeyChangesPlan(NO_CHANGES)  # the driver gives no keys to such a table
     changes = KeyChanges(
         found.rekeyed, found.written if node.upserts else reduced, fold(table.name)
     )

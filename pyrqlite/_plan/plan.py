@@ -17,6 +17,7 @@ from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.definitions import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
+from pyrqlite._plan.determinism.freeze import BoundTimes, bind_times
 from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
 from pyrqlite._plan.ordinary import (
     is_ordinary,
@@ -55,13 +56,12 @@ from pyrqlite.types import Value
 # It keeps the plans that are made without a schema.
 _NO_SCHEMA = Schema(0, False, {}, {}, {})
 _MOST_FORMS = 8  # of one statement; it usually has one
+_READ = StatementKind.READ
 
 
 def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
     """Return the plan of a statement. All but SELECT and VALUES count as writes."""
-    if statement.kind is StatementKind.READ:
-        return ReadPlan.of(statement, schema)
-    return WritePlan.of(statement, schema)
+    return (ReadPlan if statement.kind is _READ else WritePlan).of(statement, schema)
 
 
 def access_of(
@@ -101,6 +101,17 @@ class Plan:
         return plan_constants(self.statement, self.schema)
 
     @cached_property
+    def is_constant(self) -> bool:
+        """Whether it is the same on every node as it is. Raises NotSupportedError if nothing can make it so."""
+        statement, calls, causes, _ = self.constants
+        return statement is self.statement and not (calls.all or causes)
+
+    @cached_property
+    def with_bound_times(self) -> BoundTimes | None:
+        """Its text with placeholders in place of the clock; None if it needs other constants too."""
+        return bind_times(self.statement, self.calls, self.schema)
+
+    @cached_property
     def completed(self) -> Self | None:
         """The plan with the DEFAULTs and tests of `constants`; None if it needs none."""
         statement = self.constants.statement
@@ -137,6 +148,18 @@ class Plan:
         if self.schema is None:
             return frozenset()
         return used_names(self.statement, self.schema, self.access.wide.written)
+
+    @cached_property
+    def has_unknown_table(self) -> bool:
+        """Whether it writes rows, and the schema lacks one of its tables."""
+        if self.schema is None or not self.statement.is_dml:
+            return False
+        return not all(map(self.schema.texts_of, self.used_names))
+
+    @cached_property
+    def may_need_newer_schema(self) -> bool:
+        """Whether a transaction has to make sure that the schema is not old before it runs the statement."""
+        return self.statement.kind is StatementKind.DEFINITION or self.has_unknown_table
 
     @cached_property
     def asserted_names(self) -> frozenset[str]:

@@ -71,6 +71,8 @@ class Statement:
     locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
     is_stateless: bool = False  # a query without that and without STATE_FUNCTIONS
     recurs: bool = False  # the text is likely to come back, so its plan is worth keeping
+    is_dml: bool = False  # its kind is WRITE
+    calls_state: bool = False  # it may call one of the STATE_FUNCTIONS
 
     @cached_property
     def tree(self) -> Node:
@@ -181,14 +183,26 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
         tokens = tokens[:-2]
         text = text[: tokens[-1].end]
     head = _before_returning(text, tokens) if kind is StatementKind.WRITE else text
-    is_stateless = (
-        kind is StatementKind.READ and not locks and STATE_FUNCTIONS.isdisjoint(_called(tokens))
-    )
+    lower = text.lower()  # quicker than the tokens of a long VALUES
+    is_named = any(name in lower for name in STATE_FUNCTIONS)
+    calls_state = is_named and not STATE_FUNCTIONS.isdisjoint(_called(tokens))
     parameter = TokenKind.PARAMETER  # looked up once, for a long VALUES
     placeholders = Placeholders(
         (token.start, token.text) for token in tokens if token.kind is parameter
     )
-    return Statement(text, tokens, verb, kind, placeholders, head, locks, is_stateless, recurs)
+    return Statement(
+        text,
+        tokens,
+        verb,
+        kind,
+        placeholders,
+        head,
+        locks,
+        is_stateless=kind is StatementKind.READ and not (locks or calls_state),
+        recurs=recurs,
+        is_dml=kind is StatementKind.WRITE,
+        calls_state=calls_state,
+    )
 
 
 _parse_cached = lru_cache(maxsize=1024)(_parse)

@@ -34,8 +34,9 @@ class DryRunCost:
 
     def add_values(self, values: Sequence[object]) -> None:
         """Count the values of a write in advance. With a large blob, even the first dry run is too costly."""
-        size = sum(len(value) for value in values if isinstance(value, (bytes, str)))
-        self.rows += size // _BYTES_FOR_ONE_UNIT
+        for value in values:
+            if type(value) is str or type(value) is bytes:
+                self.rows += len(value) // _BYTES_FOR_ONE_UNIT
 
     def add(self, writes: Sequence[Write]) -> None:
         """Count a dry run that is about to repeat these writes."""

@@ -26,6 +26,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transaction.answers import take_probe
 from pyrqlite._transaction.digest import Told
+from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.steps import Step
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
@@ -35,9 +36,8 @@ from pyrqlite.errors import NotSupportedError
 def choose_keys(
     session: Session, transaction: Transaction, plan: WritePlan, rows: Rows
 ) -> Flow[KeyedRows]:
-    """Give keys to the new rows of an INSERT, unless it has them or SQLite has to make them."""
-    if plan.keys is None or plan.keys.has_keys(rows):
-        return KeyedRows(plan, rows)
+    """Give keys to the new rows of an INSERT that has none, unless SQLite has to make them."""
+    assert plan.keys is not None
     assert plan.schema is not None
     insert, count = plan.keys, len(plan.keys.numbers) * len(rows)
     table, follows_ddl = insert.table, transaction.log.changes_schema
@@ -97,9 +97,9 @@ def _reads_sequences(plan: Plan) -> bool:
     return SEQUENCES in plan.access.wide.tables and SEQUENCES not in plan.access.wide.written
 
 
-def refuse_sequence_read(transaction: Transaction, read: Plan) -> None:
+def refuse_sequence_read(log: Log, read: Plan) -> None:
     """Raise NotSupportedError if a statement would read the last reserved key in place of that of the new row."""
-    taken, schema = transaction.log.keys.taken, read.schema
+    taken, schema = log.keys.taken, read.schema
     if not taken or schema is None or not _reads_sequences(read):
         return
     if any(table and table.autoincrement for table in map(schema.table, taken)):

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._database.mode import Isolation
-from pyrqlite._database.outcome import PendingRowid
 from pyrqlite._plan.access import NO_ACCESS, ONLY_SCHEMA, Access
 from pyrqlite._plan.covers import Row
 from pyrqlite._plan.footprint import is_catalog
+from pyrqlite._plan.key_changes import NO_CHANGES
 from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.provisional import ColumnName, provisional_columns
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
@@ -19,7 +19,7 @@ from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._transaction.deferred_copies import DeferredCopies
 from pyrqlite._transaction.own_keys import GivenKeys, OwnKeys
-from pyrqlite._transaction.read_set import ReadSet, Reliance
+from pyrqlite._transaction.read_set import ASSUMED, SHOWN, ReadSet
 from pyrqlite._transaction.seeds import Seeds
 from pyrqlite._transaction.steps import NODE_ERRORS, SavepointStep, Step, Write
 from pyrqlite._transaction.used_schema import UsedSchema
@@ -29,6 +29,7 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingErr
 _MOST_READ_ONLY_STEPS = 20_000
 # A larger result is replaced by its digest at once, unless it is in a file.
 _MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
+_SERIALIZABLE = Isolation.SERIALIZABLE
 
 
 class _Savepoint(NamedTuple):
@@ -52,7 +53,9 @@ class Log:
     """
 
     def __init__(self, isolation: Isolation) -> None:
-        self.isolation = isolation
+        self.isolation, self.is_serializable = isolation, isolation is _SERIALIZABLE
+        # There is something to apply or to validate.
+        self.has_used_data = False
         # The statements of the program, also those that failed or were undone. It only grows, so the sandbox can
         # follow it. At READ COMMITTED, plain reads promise nothing, and are left out.
         self.steps: list[Step | SavepointStep] = []
@@ -62,8 +65,9 @@ class Log:
         self.schema = UsedSchema()
         # The savepoints that are set, the innermost last.
         self.savepoints: list[_Savepoint] = []
-        # The last of `writes` that is DDL.
+        # The last of `writes` that is DDL, and whether there is one.
         self.last_ddl: Write | None = None
+        self.changes_schema = False
         # A node that may lack a write has answered a read.
         self.has_read_follower = False
         # One of `writes` is neither DDL nor a write of rows.
@@ -80,8 +84,8 @@ class Log:
         # What `writes` change. The regions keep their order, so that a savepoint is a length.
         self._write_set: dict[Region, None] = {}
         self._written_tables: frozenset[str] = frozenset()
-        # Also of undone writes: the regions that they change, and the tables that they use.
-        self._ever_written: set[Region] = set()
+        self._undone_set: set[Region] = set()  # what undone writes have changed
+        # The tables that writes use, also undone ones.
         self._tables_of_writes: set[str] = set()
         # The tables into which each run of the writes may store other values.
         self._volatile_tables: set[str] = set()
@@ -94,17 +98,7 @@ class Log:
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to apply, to validate or to roll back to."""
-        return not (self._has_results or self.writes or self.savepoints)
-
-    @property
-    def has_used_data(self) -> bool:
-        """Whether there is something to apply or to validate."""
-        return self._has_results or bool(self.writes)
-
-    @property
-    def changes_schema(self) -> bool:
-        """Whether one of `writes` is DDL."""
-        return self.last_ddl is not None
+        return not (self.has_used_data or self.savepoints)
 
     def without_statements(self) -> Log:
         """Return a log with only the savepoints and settings of this one."""
@@ -153,7 +147,7 @@ class Log:
     def add_step(self, step: Step) -> None:
         """Append a step whose regions the caller adds, such as a read or an error of the sandbox."""
         self.steps.append(step)
-        self._has_results = True
+        self._has_results = self.has_used_data = True
 
     def add_write(self, write: Write) -> None:
         """Append a successful write."""
@@ -162,19 +156,23 @@ class Log:
         self._tables_of_writes |= access.tables
         if write.read is not None:
             self._followed_writes = len(self.writes)
-        if write.is_volatile or (write.is_dml and self.shows_volatile(access)):
+        if write.is_volatile or (
+            self._volatile_tables and write.is_dml and self.shows_volatile(access)
+        ):
             self._volatile_tables |= access.written - {write.steady_table}
         self.writes.append(write)
-        if write.changes_schema:
-            self.last_ddl = write
+        self.has_used_data = True
+        if write.definition is not None:
+            self.last_ddl, self.changes_schema = write, True
+        elif not write.is_dml:
+            self.has_pragma = True
         self._written_tables |= access.written
-        self.keys.add(write.key_changes, access.write_set)
-        regions = dict.fromkeys(access.write_set)
+        if write.key_changes is not NO_CHANGES:
+            self.keys.add(write.key_changes, access.write_set)
+        for region in access.write_set:
+            self._write_set[region] = None
         if access.inserted is not None:
-            regions[Region.unspecified_rows(access.inserted)] = None
-        self._write_set |= regions
-        self._ever_written.update(regions)
-        self.has_pragma |= not (write.is_dml or write.changes_schema)
+            self._write_set[Region.unspecified_rows(access.inserted)] = None
 
     def forget_reads(self, start: int) -> None:
         """Let nothing rest on the steps from this place on. The program has not been told of them."""
@@ -182,9 +180,9 @@ class Log:
             assert type(step) is Step
             step.is_void = True
 
-    def assume(self, step: Step, regions: Iterable[Region]) -> None:
+    def assume(self, step: Step, regions: Collection[Region]) -> None:
         """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
-        self.read_set.add(step, regions, Reliance.ASSUMED)
+        self.read_set.add(step, regions, ASSUMED)
 
     def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
         """Keep the rows of a plain read for the workspace. They have about so many bytes."""
@@ -193,14 +191,6 @@ class Log:
     def defer(self, write: Write) -> None:
         """Leave the next write out of dry runs."""
         self.deferred.add(write)
-
-    def set_rowcount(self, rowcount: int) -> None:
-        """Record the count that the program is told of the last write."""
-        self.writes[-1].rowcount = rowcount
-
-    def record_rowid(self, rowid: PendingRowid | None) -> None:
-        """Record the rowid of the last write, if it is not known yet."""
-        self.writes[-1].rowid = rowid
 
     def add_provisional(self, plan: Plan) -> None:
         """Record where the last write, which had this plan, has stored provisional values."""
@@ -306,9 +296,9 @@ class Log:
             step.access = access._replace(keys=None)
         if step.follows_writes:
             regions = regions.union(self._sequences_in(regions, access))
-        self._has_results = True
+        self._has_results = self.has_used_data = True
         self.keys.has_read_sequences |= SEQUENCES in access.tables
-        self.read_set.add(step, regions, Reliance.SHOWN)
+        self.read_set.add(step, regions, SHOWN)
 
     def _keep_rows(self, step: Step) -> None:
         """A digest takes as long as the read, and is seldom compared. So the latest result waits for it."""
@@ -333,10 +323,12 @@ class Log:
     def add_keys(self, step: Step, keys: Sequence[Row]) -> None:
         """Add the rows that a read has met when it ran again. Raises SerializationError if they are own ones."""
         new = self.read_set.lacking(step, step.access.with_keys(keys))
-        if step.skips_writes and not self._ever_written.isdisjoint(new):
+        if step.skips_writes and not (
+            self._write_set.keys().isdisjoint(new) and self._undone_set.isdisjoint(new)
+        ):
             raise step.conflict()
         if new:
-            self.read_set.add(step, new, Reliance.SHOWN)
+            self.read_set.add(step, new, SHOWN)
 
     def asserted(self) -> dict[Region, int]:
         """Return what must not be newer at the commit: the schema and the regions, each with its time."""
@@ -389,8 +381,10 @@ class Log:
         if len(self.writes) > savepoint.writes:
             del self.writes[savepoint.writes :]
             while len(self._write_set) > savepoint.write_set:
-                self._write_set.popitem()
+                self._undone_set.add(self._write_set.popitem()[0])
             self._written_tables, self.last_ddl = savepoint.written_tables, savepoint.last_ddl
+            self.changes_schema = self.last_ddl is not None
+            self.has_used_data = self._has_results or bool(self.writes)
             self.provisional = savepoint.provisional
             self.keys.rollback_to(savepoint.keys)
         return undone
@@ -399,7 +393,7 @@ class Log:
         """Mark steps as undone. What the program has learned from them is still validated."""
         kept = savepoint.written_tables
         # At READ COMMITTED that holds only if a query may have shown rows that were written before the savepoint.
-        are_validated = self.isolation is Isolation.SERIALIZABLE or any(
+        are_validated = self.is_serializable or any(
             step.follows_writes and not step.access.write_set and kept & step.access.tables
             for step in steps
             if not step.is_void

@@ -61,6 +61,8 @@ class OwnKeys:
             self.largest[table] = max(self.largest.get(table, 0), changes.largest)
             if table in self.last:
                 self.last[table] = max(self.last[table], changes.largest)
+        if not self.last:
+            return
         self.last = {
             table: key
             for table, key in self.last.items()

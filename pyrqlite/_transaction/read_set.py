@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 
 from pyrqlite import _clock
 from pyrqlite._database import versions
@@ -31,7 +31,11 @@ class Reliance(enum.IntEnum):
     SHOWN = 2
 
 
-class VersionProbe(NamedTuple):
+WATCHED, ASSUMED, SHOWN = Reliance
+
+
+@dataclass(slots=True)
+class VersionProbe:
     """The query for the regions that are newer, and the state of the read set when it was made."""
 
     item: Item
@@ -54,9 +58,13 @@ class ReadSet:
         self.began: float | None = None
         # The versions that a local file has shown. Its node may have missed a write, and have a later clock.
         self.in_file: dict[Region, int] = {}
-        self._readers: dict[Region, dict[Step, Reliance]] = {}
+        self._regions: set[Region] = set()
+        # The steps of each region. Few transactions need that, so it is made when one does.
+        self._indexed: dict[Region, dict[Step, Reliance]] = {}
+        self._unindexed: list[tuple[Step, Collection[Region], Reliance]] = []
         self._shown: set[Region] = set()
-        self._doubted: tuple[dict[Step, None], ...] = ({}, {}, {})  # by their reliance
+        # By their reliance; empty until there is a doubt.
+        self._doubted: tuple[dict[Step, None], ...] = ()
         self._additions = 0
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
         self._new_regions: list[Region] = []  # whose partitions are not among these yet
@@ -65,12 +73,28 @@ class ReadSet:
     @property
     def is_empty(self) -> bool:
         """Whether a probe would ask for nothing."""
-        return not self._readers
+        return not self._regions
 
     @property
     def has_one_time(self) -> bool:
         """Whether no result is later than `time`."""
         return self.time is None or self.time >= self.latest
+
+    def _index(self) -> dict[Region, dict[Step, Reliance]]:
+        """Return the steps of each region."""
+        for step, regions, reliance in self._unindexed:
+            for region in (EVERYTHING, *regions):
+                if (readers := self._indexed.get(region)) is None:
+                    self._indexed[region] = {step: reliance}
+                    self._new_regions.append(region)
+                elif readers.get(step, -1) < reliance:
+                    readers[step] = reliance
+        self._unindexed = []
+        return self._indexed
+
+    def shown_of(self, regions: frozenset[Region]) -> frozenset[Region]:
+        """Return those of these regions on which a result rests."""
+        return regions & self._shown
 
     def has_shown(self, region: Region) -> bool:
         """Return whether a result rests on a region."""
@@ -79,40 +103,40 @@ class ReadSet:
     def steps(self, reliance: Reliance) -> list[Step]:
         """Return the steps on which at least so much rests."""
         return [
-            step for step, each in self._readers.get(EVERYTHING, {}).items() if each >= reliance
+            step for step, each in self._index().get(EVERYTHING, {}).items() if each >= reliance
         ]
 
     # Regions
 
-    def add(self, step: Step, regions: Iterable[Region], reliance: Reliance) -> None:
+    def add(self, step: Step, regions: Collection[Region], reliance: Reliance) -> None:
         """Add the regions of a step that holds at its own time."""
-        if reliance is not Reliance.ASSUMED:
-            self.time = step.time if self.time is None else min(self.time, step.time)
-            self.latest = max(self.latest, step.time)
+        if reliance is not ASSUMED:
+            if self.time is None or step.time < self.time:
+                self.time = step.time
+            if step.time > self.latest:
+                self.latest = step.time
         elif self._assumed_since is None or step.time < self._assumed_since:
             self._assumed_since = step.time
         self.rely_on(step, regions, reliance)
 
-    def rely_on(self, step: Step, regions: Iterable[Region], reliance: Reliance) -> None:
+    def rely_on(self, step: Step, regions: Collection[Region], reliance: Reliance) -> None:
         """Add regions of a step that holds at the time of the read set, or is in doubt."""
         self._additions += 1
-        regions = (EVERYTHING, *regions)
-        for region in regions:
-            if (readers := self._readers.get(region)) is None:
-                self._readers[region] = {step: reliance}
-                self._new_regions.append(region)
-            elif readers.get(step, -1) < reliance:
-                readers[step] = reliance
-        if reliance is Reliance.SHOWN:
+        self._unindexed.append((step, regions, reliance))
+        self._regions.update(regions)
+        self._regions.add(EVERYTHING)
+        if reliance is SHOWN:
             self._shown.update(regions)
+            self._shown.add(EVERYTHING)
             step.seen_at = step.seen_at or _clock.now()
             self.began = self.began or step.seen_at
-        if any(self._doubted) and self.is_doubted(step):
-            self._doubted[reliance][step] = None
+        if self._doubted and self.is_doubted(step):
+            self._doubt(step, reliance)
 
     def lacking(self, step: Step, regions: Iterable[Region]) -> list[Region]:
         """Return those of these regions that a step does not have yet."""
-        return [region for region in regions if step not in self._readers.get(region, ())]
+        readers = self._index()
+        return [region for region in regions if step not in readers.get(region, ())]
 
     def add_file_versions(self, times: Mapping[str, int]) -> None:
         """Have the commit assert the versions that a local file has shown."""
@@ -126,9 +150,9 @@ class ReadSet:
 
     def merge(self, step: Step) -> None:
         """Let one step have the regions of all, which are then not kept."""
-        step.time, alone = self.time or 0, {step: Reliance.SHOWN}
-        self._doubted = {}, {}, {step: None} if any(self._doubted) else {}
-        self._readers = {region: {**alone} for region in self._readers}
+        step.time, alone = self.time or 0, {step: SHOWN}
+        self._doubted = ({}, {}, {step: None}) if self._doubted else ()
+        self._indexed = {region: {**alone} for region in self._index()}
 
     def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
         """Return the regions that the commit asserts, each with the time of which it must not be newer."""
@@ -149,14 +173,17 @@ class ReadSet:
 
     def is_doubted(self, step: Step) -> bool:
         """Return whether a step may have another result now."""
-        watched, assumed, shown = self._doubted
-        return step in watched or step in assumed or step in shown
+        return bool(self._doubted) and any(step in each for each in self._doubted)
+
+    def _doubt(self, step: Step, reliance: Reliance) -> None:
+        self._doubted = self._doubted or ({}, {}, {})
+        self._doubted[reliance][step] = None
 
     def doubt_all(self, *, only_repeatable: bool = False) -> None:
         """Put all steps in doubt."""
-        for step, reliance in self._readers.get(EVERYTHING, {}).items():
+        for step, reliance in self._index().get(EVERYTHING, {}).items():
             if step.is_repeatable or not only_repeatable:
-                self._doubted[reliance][step] = None
+                self._doubt(step, reliance)
 
     def settle(self, steps: Iterable[Step], time: int) -> None:
         """Record that these steps have run again at the time of the last `advance`."""
@@ -165,21 +192,24 @@ class ReadSet:
             step.time, step.seen_at = time, now
             for each in self._doubted:
                 each.pop(step, None)
+        if not any(self._doubted):
+            self._doubted = ()
 
     def settle_assumed(self, time: int) -> None:
         """Record that all writes have succeeded in a dry run at the time of the last `advance`."""
-        _, assumed, shown = self._doubted
+        _, assumed, shown = self._doubted or ((), (), ())
         steps = (step for step in assumed if step.follows_writes and not step.is_local)
         self.settle([step for step in steps if step not in shown], time)
 
     def probe(self) -> VersionProbe:
         """Return the query for the regions that are newer than the time."""
-        since = min(
-            (each for each in (self.time, self._assumed_since) if each is not None), default=0
-        )
-        if len(self._readers) <= _MOST_LISTED:
-            query = versions.changed_regions(since, [*self._readers])
+        since = self._assumed_since
+        if since is None or (self.time is not None and self.time < since):
+            since = self.time or 0
+        if len(self._regions) <= _MOST_LISTED:
+            query = versions.changed_regions(since, [*self._regions])
         else:
+            self._index()
             self._partitions.update(region.partition_range for region in self._new_regions)
             self._new_regions.clear()
             query = versions.changed_partitions(since, self._partitions)
@@ -192,9 +222,9 @@ class ReadSet:
             self.latest = time
         elif time:
             for name, version in result.check().values:
-                for step, reliance in self._readers.get(name, {}).items():
+                for step, reliance in self._index().get(name, {}).items():
                     if version > step.time:
-                        self._doubted[reliance][step] = None
+                        self._doubt(step, reliance)
         self.latest = max(self.latest, time)
         if probe.additions == self._additions:
             self.time, self._assumed_since = time, None

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._database.tickets import WHOLE_DATABASE
-from pyrqlite._plan.plan import Plan, WritePlan, plan
+from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan, plan
 from pyrqlite._plan.provisional import check_use
 from pyrqlite._plan.syntax import ignores_schema
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
@@ -18,9 +18,8 @@ from pyrqlite._transaction.foreign_keys import turn_keys_off
 from pyrqlite._transaction.keys import refuse_sequence_read
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read import read_in, read_plain_in
-from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.read_set import ASSUMED
 from pyrqlite._transaction.reflection import OBJECTS, can_reflect
-from pyrqlite._transaction.rowids import count_up_rowid
 from pyrqlite._transaction.transaction import Status, Transaction
 from pyrqlite._transaction.violations import resolve_violation
 from pyrqlite._transaction.write import is_deferrable, write_in
@@ -35,8 +34,8 @@ from pyrqlite.errors import (
 
 # They come while the driver waits, or before it has changed anything: for a value that it cannot bind, say.
 _HARMLESS = (Error, Warning, Interrupted, GeneratorExit, OverflowError, UnicodeError)
-# How often a statement runs again because an answer shows that its schema is old.
-_MOST_OLD_SCHEMAS = 3
+# A statement runs again if an answer shows that its schema is old, but not for ever.
+_MAY_REPEAT = (True, True, True, False)
 
 
 def execute_in(
@@ -46,65 +45,61 @@ def execute_in(
     rows: Rows,
     options: CallOptions,
 ) -> Flow[Outcome]:
-    """Run one statement as part of a transaction."""
-    transaction.check_usable()
-    earlier_writes = len(transaction.log.writes)
+    """Run one statement in a transaction. Its result or its error fits the schema and the earlier results."""
+    if options.queue or not transaction.takes_statements:
+        transaction.check_usable()
+        _refuse_queue(options)
+    earlier_writes, cache = len(transaction.log.writes), session.database.schema_cache
     try:
-        for _ in range(_MOST_OLD_SCHEMAS):
+        if session.mode.like_sqlite3 or session.contended_names:
+            yield from _lock_first(session, transaction, statement)
+        for may_repeat in _MAY_REPEAT:
+            log = transaction.log
+            used, planned = log.schema, None
+            if not log.changes_schema and used.follow_cache(cache):
+                planned = plan(statement, used.base)
+            if planned is None or planned.may_need_newer_schema:
+                planned = plan(statement, (yield from _schema(session, transaction, statement)))
+            base, steps, is_first = used.base, len(log.steps), not log.has_used_data
             try:
-                return (yield from _run(session, transaction, statement, rows, options, True))
-            except _OldSchemaError:
+                outcome = yield from _execute(session, transaction, planned, rows, options)
+            except DatabaseError as caught:
+                before = _Before(base, steps, is_first, may_repeat)
+                yield from _raise_unless_old(session, transaction, planned, before, caught)
                 continue
-        return (yield from _run(session, transaction, statement, rows, options, False))
-    except SerializationError as error:
-        yield from transaction.abort(error)
+            if len(log.steps) != steps and not used.use_confirmed(planned, base, cache):
+                before = _Before(base, steps, is_first, may_repeat)
+                if (yield from _has_old_schema(session, transaction, planned, before)):
+                    continue
+            break
+        if transaction.shows_one_state():
+            yield from transaction.check_consistent(ASSUMED)
+    except BaseException as error:
+        yield from _after_error(transaction, statement, error, earlier_writes)
         raise
-    except _HARMLESS as error:
-        # The write is in the log, but a look after it has failed. The program must not commit what has raised.
-        if len(transaction.log.writes) > earlier_writes and transaction.status is Status.ACTIVE:
-            transaction.fail(OperationalError(f"a write has not ended ({error!r}): roll back"))
-        raise
-    except BaseException:
-        # A signal handler has raised it between two lines of the driver. The log may have a part of a write.
-        if statement.kind is not StatementKind.READ:
-            transaction.fail(OperationalError("a write was interrupted: roll back"))
-        raise
+    return outcome
 
 
-class _OldSchemaError(Exception):
-    """A statement was planned with an old schema. It is out of the log, and the program has not been told of it."""
-
-
-def _run(
-    session: Session,
-    transaction: Transaction,
-    statement: Statement,
-    rows: Rows,
-    options: CallOptions,
-    may_repeat: bool,
-) -> Flow[Outcome]:
-    """Run a statement, and make sure that its result or its error fits the schema and the earlier results."""
+def _refuse_queue(options: CallOptions) -> None:
     if options.queue:
         raise NotSupportedError(
             "a queued write cannot be part of a transaction: use an autocommit connection"
         )
-    yield from _lock_first(session, transaction, statement)
-    planned = plan(statement, (yield from _schema(session, transaction, statement)))
-    log = transaction.log
-    before = _Before(log.schema.base, len(log.steps), not log.has_used_data, may_repeat)
-    try:
-        outcome = yield from _execute(session, transaction, planned, rows, options)
-    except DatabaseError as error:
-        # An error of SQLite tells something about the data too.
-        if error.sqlite_errorname and transaction.status is Status.ACTIVE:
-            yield from _check_schema(session, transaction, planned, before)
-            if transaction.shows_one_state() and not isinstance(error, SerializationError):
-                yield from transaction.check_consistent(Reliance.ASSUMED)
-        raise
-    yield from _check_schema(session, transaction, planned, before)
-    if transaction.shows_one_state():
-        yield from transaction.check_consistent(Reliance.ASSUMED)
-    return outcome
+
+
+def _after_error(
+    transaction: Transaction, statement: Statement, error: BaseException, earlier_writes: int
+) -> Flow[None]:
+    """Let the transaction fail, if it cannot go on after this error of a statement."""
+    if isinstance(error, SerializationError):
+        yield from transaction.abort(error)
+    elif not isinstance(error, _HARMLESS):
+        # A signal handler has raised it between two lines of the driver. The log may have a part of a write.
+        if statement.kind is not StatementKind.READ:
+            transaction.fail(OperationalError("a write was interrupted: roll back"))
+    elif len(transaction.log.writes) > earlier_writes and transaction.status is Status.ACTIVE:
+        # The write is in the log, but a look after it has failed. The program must not commit what has raised.
+        transaction.fail(OperationalError(f"a write has not ended ({error!r}): roll back"))
 
 
 class _Before(NamedTuple):
@@ -116,16 +111,31 @@ class _Before(NamedTuple):
     may_repeat: bool
 
 
-def _check_schema(
-    session: Session, transaction: Transaction, planned: Plan, before: _Before
+def _raise_unless_old(
+    session: Session, transaction: Transaction, planned: Plan, before: _Before, error: DatabaseError
 ) -> Flow[None]:
-    """Look whether an answer has shown that the statement was planned with an old schema.
+    """Raise the error of a statement, unless it has to run again with a newer schema."""
+    error = yield from resolve_violation(session, transaction, planned.statement, error)
+    # An error of SQLite tells something about the data too.
+    if error.sqlite_errorname and transaction.status is Status.ACTIVE:
+        if (yield from _has_old_schema(session, transaction, planned, before)):
+            return
+        if transaction.shows_one_state() and not isinstance(error, SerializationError):
+            yield from transaction.check_consistent(ASSUMED)
+    raise error from error.__cause__
 
-    Then the first statement and any query run again. Another write raises SerializationError, if it is concerned.
+
+def _has_old_schema(
+    session: Session, transaction: Transaction, planned: Plan, before: _Before
+) -> Flow[bool]:
+    """Return whether a statement has to run again, since an answer has shown that its schema was old.
+
+    It is then out of the log. That is possible for the first statement and any query. Another write raises
+    SerializationError, if it is concerned.
     """
     log, is_query = transaction.log, _is_query(planned.statement)
     if len(log.steps) == before.steps:
-        return  # nothing rests on it
+        return False  # nothing rests on it
     # A write may have needed no request. Then DDL that has ended long ago would fail the commit.
     if not (log.schema.is_confirmed or is_query):
         yield from ask_version(session, log)
@@ -135,13 +145,14 @@ def _check_schema(
     has_old_text = is_old or (session.is_pipelined and schema is not before.schema)
     if has_old_text and before.may_repeat and before.is_empty:
         transaction.begin_again()
-        raise _OldSchemaError
+        return True
     if is_old and before.may_repeat and is_query and not log.changes_schema:
         log.forget_reads(before.steps)
-        raise _OldSchemaError
+        return True
     log.schema.use(planned.asserted_names, before.schema)
     if is_old and not is_query:
         log.schema.check()
+    return False
 
 
 def _is_query(statement: Statement) -> bool:
@@ -154,32 +165,49 @@ def _is_query(statement: Statement) -> bool:
 def _execute(
     session: Session, transaction: Transaction, planned: Plan, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
-    statement, schema, kind = planned.statement, planned.schema, planned.statement.kind
+    """Return the flow that reads or writes. Queries and writes of rows usually need nothing before that."""
+    log = transaction.log
+    if not (transaction.migration or log.changes_schema):
+        if type(planned) is ReadPlan:
+            prepared = _prepare_query(session, log, planned, rows, options)
+            return read_in(session, transaction, prepared, options)
+        if planned.statement.is_dml and session.state.foreign_keys is not False:
+            assert type(planned) is WritePlan
+            return write_in(session, transaction, planned, rows, options)
+    return _execute_any(session, transaction, planned, rows, options)
+
+
+def _execute_any(
+    session: Session, transaction: Transaction, planned: Plan, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    statement, kind = planned.statement, planned.statement.kind
     if kind is StatementKind.EMPTY:
         return Outcome()
     if transaction.migration is not None and not is_deferrable(session, planned):
         transaction.log.deferred.follow(planned)
         yield from transaction.lock_for_migration(planned)
     if _is_query(statement):
-        prepared = prepare(session, planned, rows, options, constant=True)
-        refuse_sequence_read(transaction, prepared.completed)
-        check_use(prepared.completed, transaction.log.provisional)
+        prepared = _prepare_query(session, transaction.log, planned, rows, options)
         if outcome := (yield from _reflect(session, transaction, prepared, options)):
             return outcome
         show = read_in if kind is StatementKind.READ else read_plain_in
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
-    yield from turn_keys_off(session, transaction, statement, schema)
-    earlier_writes = len(transaction.log.writes)
+    yield from turn_keys_off(session, transaction, statement, planned.schema)
     assert isinstance(planned, WritePlan)
-    refuse_sequence_read(transaction, planned)
-    flow = write_in(session, transaction, planned, rows, options)
-    outcome = yield from resolve_violation(session, transaction, statement, flow)
-    if kind is StatementKind.WRITE and rows:
-        _infer_state(transaction, planned, len(rows), outcome)
-    _set_rowcount(transaction, earlier_writes, outcome)
-    return outcome
+    return (yield from write_in(session, transaction, planned, rows, options))
+
+
+def _prepare_query(
+    session: Session, log: Log, planned: Plan, rows: Rows, options: CallOptions
+) -> Prepared:
+    prepared = prepare(session, planned, rows, options, constant=True)
+    if log.keys.taken:
+        refuse_sequence_read(log, prepared.completed)
+    if log.provisional:
+        check_use(prepared.completed, log.provisional)
+    return prepared
 
 
 def _reflect(
@@ -194,24 +222,6 @@ def _reflect(
         objects = yield from read_in(session, transaction, query, options)
         transaction.reflection.load(log, objects.rows, capabilities.encoding)
     return transaction.reflection.answer(prepared)
-
-
-def _infer_state(transaction: Transaction, write: WritePlan, runs: int, outcome: Outcome) -> None:
-    """Complete the outcome of the last write, whose rowid can then be found when the program asks."""
-    counts = write.counts
-    if not outcome.is_complete:
-        outcome.infer_changes(counts, runs)
-        outcome.infer_rowid(counts)
-    transaction.log.record_rowid(outcome.pending_rowid)
-    if outcome.pending_rowid is not None:
-        count_up_rowid(transaction.log.writes, write.appended_table, outcome.rowcount)
-
-
-def _set_rowcount(transaction: Transaction, earlier_writes: int, outcome: Outcome) -> None:
-    """Record the outcome of a write, wherever it came from. `executemany` without rows adds no write."""
-    log = transaction.log
-    if len(log.writes) > earlier_writes and log.writes[-1].has_result:
-        log.set_rowcount(outcome.rowcount)
 
 
 def _lock_first(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:
@@ -251,8 +261,7 @@ def _schema(
 
 def _with_new_tables(session: Session, log: Log, write: WritePlan) -> Flow[Schema | None]:
     """Return a newer schema if another client has made a table of a write. That is worth a read."""
-    schema = write.schema
-    if schema is None or all(map(schema.texts_of, write.used_names)):
-        return schema
+    if not write.has_unknown_table:
+        return write.schema
     yield from ask_version(session, log)
     return (yield from follow_schema(session, log))

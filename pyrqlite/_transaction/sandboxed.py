@@ -6,9 +6,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pyrqlite._database.batch import Batch, make_batch
-from pyrqlite._database.mode import Isolation
 from pyrqlite._database.outcome import PendingRowid
-from pyrqlite._database.prepare import Prepared
+from pyrqlite._database.prepare import Prepared, Rows
 from pyrqlite._database.reservations import KeyedRows, check_key_taken
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._plan.access import DEFINITION, Access
@@ -19,16 +18,19 @@ from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
 from pyrqlite._plan.sandbox_plan import SandboxPlan, Shows, plan_on_new_tables
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Result, item
+from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.steps import Binding, Step, Write
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transaction.workspace import Workspace
 from pyrqlite._transport.io import Flow
+from pyrqlite.errors import DatabaseError
 
 if TYPE_CHECKING:
     from pyrqlite._sandbox.attempt import Attempt
 
 # For more rows of `executemany`, one dry run is faster than a look at each.
 _MOST_RUNS = 2000
+_NO_KEYS, _ROWS = range(0), Shows.ROWS
 
 
 def read_locally(
@@ -38,15 +40,17 @@ def read_locally(
 
     At READ COMMITTED the caller decides what is validated.
     """
-    workspace, plan = yield from _enter(transaction, prepared)
-    is_serializable = transaction.log.isolation is Isolation.SERIALIZABLE
+    workspace, log = transaction.workspace_for(prepared.schema), transaction.log
+    plan = _plan_in(workspace, log, prepared)
+    if isinstance(plan, str):
+        plan = yield from _plan_on_own_tables(workspace, log, prepared, plan)
     step = _local_step(prepared, access, Binding(plan, prepared.rows))
     # Who has waited for a lock has to see what its last holder has written.
-    if not is_serializable or (prepared.original.locks and workspace.covers.steps):
+    if not log.is_serializable or (prepared.original.locks and workspace.covers.steps):
         yield from workspace.covers.fetch()
     attempt = yield from _run(transaction, workspace, step, options)
-    if is_serializable:
-        transaction.log.add_step(step)
+    if log.is_serializable:
+        log.add_step(step)
         workspace.accept(step, attempt)
     return Outcome(attempt.columns, attempt.rows, len(attempt.rows))
 
@@ -58,86 +62,110 @@ def write_locally(
     prepared: Prepared,
     options: CallOptions,
     keyed: KeyedRows,
-) -> Flow[Outcome]:
-    """Add a write with its result in the sandbox. Raises NeedsServer, and the write's own error."""
-    if prepared.is_single:
-        transaction.dry_runs.add_values(prepared.rows[0])
-    workspace, plan = yield from _enter(transaction, prepared)
-    if not plan.counts_all and _needs_count(session, write, keyed.plan):
-        # The count tells how many rows its triggers have found.
-        plan = replace(plan, shows=Shows.ROWS, counts_all=True)
-    binding = write.binding = Binding(plan, prepared.rows, keyed.keys or range(0))
-    binding.refused_at = workspace.covers.scale  # unless it gets to the end
-    is_certain = bool(keyed.keys) and plan.accepts_all(prepared.rows)
-    if len(prepared.rows) > _MOST_RUNS and not is_certain:
-        raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
-    if prepared.is_single:  # the commit need not return the rows again
-        write.items = [item(prepared.statement.without_returning, prepared.values)]
-    else:
-        write.items = (yield from make_batch(session, prepared, options)).items
-    attempt = None
-    if not is_certain:  # else it runs when a later statement needs the sandbox
-        attempt = yield from _run_write(transaction, workspace, write, options, keyed)
+) -> Flow[Outcome | None]:
+    """Add a write with its result in the sandbox; return None if it needs the server. Raises its own error."""
+    if not write.has_result:
+        return None
+    log, rows = transaction.log, prepared.rows
+    try:
+        if not write.is_dml:
+            return (yield from _define(session, transaction, write, prepared))
+        if len(rows) == 1:
+            transaction.dry_runs.add_values(rows[0])
+        workspace = transaction.workspace_for(prepared.schema)
+        plan = _plan_in(workspace, log, prepared)
+        if isinstance(plan, str):
+            plan = yield from _plan_on_own_tables(workspace, log, prepared, plan)
+        binding, is_certain = _bind(session, workspace, write, plan, rows, keyed)
+        if len(rows) == 1:  # the commit need not return the rows again
+            write.items = [item(prepared.statement.without_returning, prepared.values)]
+        else:
+            write.items = (yield from make_batch(session, prepared, options)).items
+        attempt = None
+        if not is_certain:  # else it runs when a later statement needs the sandbox
+            attempt = yield from _run(transaction, workspace, write, options)
+            if attempt.error is not None:
+                raise _error_of(log, workspace, write, attempt, keyed)
+    except NeedsServer as reason:
+        transaction.dry_runs.set_cause(write.statement, reason, write.access)
+        return None
     binding.refused_at = 0
     write.is_local = write.is_ordinary = write.follows_writes = True
     transaction.add(write)
     if attempt is None:
         count, changes = len(binding.reserved), len(plan.plain_rows)
-        return Outcome(
-            None, (), count, binding.reserved[-1], None, changes, count, is_complete=True
-        )
+        return Outcome(None, (), count, binding.reserved[-1], None, changes, count, True)
     write.local_key = attempt.rowid if attempt.shows_next_key else None
     workspace.accept(write, attempt)
     return _outcome_of_write(attempt)
 
 
-def _run_write(
-    transaction: Transaction,
+def _bind(
+    session: Session,
     workspace: Workspace,
     write: Write,
-    options: CallOptions,
+    plan: SandboxPlan,
+    rows: Rows,
     keyed: KeyedRows,
-) -> Flow[Attempt]:
-    """Return the attempt of a write that succeeds. If it fails, add that as a step, and raise its error."""
-    log, binding, covers = transaction.log, write.binding, workspace.covers
-    assert binding is not None
-    is_serializable = log.isolation is Isolation.SERIALIZABLE
-    if not is_serializable and binding.plan.shows is Shows.ROWS and covers.steps:
-        yield from covers.fetch()  # it sees all that others have committed so far
-    attempt = yield from _run(transaction, workspace, write, options)
-    if covers.has_follower_rows and (attempt.error or attempt.count < len(binding.rows)):
-        # It may have failed only since the follower lags. No commit would find that out.
-        yield from transaction.validate(covers.leave_follower())
-        attempt = yield from _run(transaction, workspace, write, options)
-    if attempt.error is None:
-        return attempt
+) -> tuple[Binding, bool]:
+    """Give a write its binding. Return that, and whether its result needs no run. Raises NeedsServer."""
+    if not plan.counts_all and _needs_count(session, write, keyed.plan):
+        # The count tells how many rows its triggers have found.
+        plan = replace(plan, shows=Shows.ROWS, counts_all=True)
+    # It stays refused unless it gets to the end.
+    write.binding = Binding(plan, rows, keyed.keys or _NO_KEYS, workspace.covers.scale)
+    if keyed.keys and plan.accepts_all(rows):
+        return write.binding, True
+    if len(rows) > _MOST_RUNS:
+        raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
+    return write.binding, False
+
+
+def _error_of(
+    log: Log, workspace: Workspace, write: Write, attempt: Attempt, keyed: KeyedRows
+) -> DatabaseError:
+    """Add a write that has failed as a step, and return its error. Raises NeedsServer, and KeyTakenError."""
     if log.has_pragma:
         raise NeedsServer("a PRAGMA may have deferred its foreign keys")
-    failed = Step(write.statement, write.access, binding=binding, is_local=True, is_error=True)
+    failed = Step(
+        write.statement, write.access, binding=write.binding, is_local=True, is_error=True
+    )
     failed.follows_writes = True
     log.add_step(failed)
     workspace.accept(failed, attempt)
     error = statement_error(str(attempt.error))
     check_key_taken(keyed, error)
-    raise error
+    return error
 
 
 def _run(
     transaction: Transaction, workspace: Workspace, step: Step, options: CallOptions
 ) -> Flow[Attempt]:
     """Run a step in the sandbox, on rows of one moment. Else a sum could have money that was moved in between."""
-    covers = workspace.covers
+    log, covers, binding = transaction.log, workspace.covers, step.binding
+    assert binding is not None
+    is_write, shows_rows = type(step) is Write, binding.plan.shows is _ROWS
+    if not log.is_serializable and is_write and shows_rows and covers.steps:
+        yield from covers.fetch()  # it sees all that others have committed so far
     covers.read_options = options if transaction.accepts_follower() else None
     while True:
         attempt = yield from workspace.run(step)
-        if covers.has_old_seed and (attempt.plan.shows is Shows.ROWS or attempt.error is not None):
+        if covers.has_old_seed and (shows_rows or attempt.error is not None):
             yield from covers.fetch()
-        if not workspace.shows_doubted(step, attempt):
+        if workspace.shows_doubted(step, attempt):
+            yield from transaction.validate(covers.doubted())
+        elif (
+            (attempt.error or attempt.count < len(binding.rows))
+            and is_write
+            and covers.has_follower_rows
+        ):
+            # It may have failed only since the follower lags. No commit would find that out.
+            yield from transaction.validate(covers.leave_follower())
+        else:
             return attempt
-        yield from transaction.validate(covers.doubted())
 
 
-def define_locally(
+def _define(
     session: Session, transaction: Transaction, write: Write, prepared: Prepared
 ) -> Flow[Outcome]:
     """Add DDL that uses only tables which the transaction has made. Raises NeedsServer."""
@@ -161,20 +189,28 @@ def define_locally(
     )
 
 
-def _enter(transaction: Transaction, prepared: Prepared) -> Flow[tuple[Workspace, SandboxPlan]]:
-    workspace, log = transaction.workspace_for(prepared.schema), transaction.log
-    schema = (log.changes_schema and prepared.schema) or workspace.schema
-    plan = prepared.completed.of(prepared.frozen, schema)
-    _check_overrides(workspace, plan)
+def _plan_in(workspace: Workspace, log: Log, prepared: Prepared) -> SandboxPlan | str:
+    """Return how a statement runs in the sandbox, or why it cannot on the server's tables. Raises NeedsServer."""
+    schema, plan = (log.changes_schema and prepared.schema) or workspace.schema, prepared.completed
+    if prepared.frozen is not plan.statement or schema is not plan.schema:
+        plan = plan.of(prepared.frozen, schema)
+    if workspace.overridden:
+        _check_overrides(workspace, plan)
     if workspace.has_old_server:
         check_for_old_server(prepared.frozen, schema, plan.used_names, prepared.rows)
-    if not isinstance(plan.sandbox, str):
-        return workspace, plan.sandbox
+    return plan.sandbox
+
+
+def _plan_on_own_tables(
+    workspace: Workspace, log: Log, prepared: Prepared, reason: str
+) -> Flow[SandboxPlan]:
+    """Return the plan of such a statement if the transaction has made all its tables. Raises NeedsServer."""
     if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
+        schema = prepared.schema or workspace.schema
         whole = yield from workspace.whole_tables()
-        if plan.access.wide.tables <= whole:
-            return workspace, plan_on_new_tables(prepared.frozen, schema)
-    raise NeedsServer(plan.sandbox)
+        if prepared.completed.of(prepared.frozen, schema).access.wide.tables <= whole:
+            return plan_on_new_tables(prepared.frozen, schema)
+    raise NeedsServer(reason)
 
 
 def _check_overrides(workspace: Workspace, plan: Plan) -> None:
@@ -210,9 +246,9 @@ def _outcome_of_write(attempt: Attempt) -> Outcome:
         attempt.columns or None,
         attempt.rows,
         attempt.count,
-        lastrowid=attempt.rowid,
-        pending_rowid=PendingRowid() if attempt.has_implicit_rowid else None,
-        changes=attempt.changes,
-        total_changes=attempt.total_changes if attempt.plan.counts_all else None,
+        attempt.rowid,
+        PendingRowid() if attempt.has_implicit_rowid else None,
+        attempt.changes,
+        attempt.total_changes if attempt.plan.counts_all else None,
         is_complete=True,
     )

@@ -39,12 +39,12 @@ class Binding:
     plan: SandboxPlan
     rows: Sequence[Row]
     reserved: range = range(0)  # the keys that the driver has put among the values
+    # The scale of the limits for fetches at which the sandbox could not run it. It tries again when they grow.
+    refused_at: int = 0
     # The results of calls that read the clock, by function and arguments. Each run gets the same ones.
     readings: dict[tuple[Value, ...], Value] = field(default_factory=dict)
     # The tables that its last run has looked at.
-    tables: frozenset[str] = frozenset()
-    # The scale of the limits for fetches at which the sandbox could not run it. It tries again when they grow.
-    refused_at: int = 0
+    tables: Set[str] = frozenset()
 
 
 @dataclass(slots=True, eq=False)

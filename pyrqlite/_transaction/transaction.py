@@ -22,6 +22,7 @@ from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.schema import schema_after
 from pyrqlite._database.session import Session
 from pyrqlite._database.tickets import WHOLE_DATABASE, named_lock
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -66,6 +67,10 @@ class Status(enum.Enum):
     ENDED = enum.auto()
 
 
+# In Python 3.11, a member takes as long to get from its class as a call takes.
+IDLE, ACTIVE, FAILED, COMMITTING, REFUSED, ENDED = Status
+
+
 class Transaction:
     """One transaction of a session. Only this class sets its fields."""
 
@@ -79,7 +84,9 @@ class Transaction:
         is_block: bool = False,
     ) -> None:
         self._session = session
-        self._status = Status.ACTIVE
+        self._status = ACTIVE
+        # Its status is IDLE or ACTIVE.
+        self.takes_statements = True
         # The program has asked for it, so BEGIN may not replace it.
         self.is_explicit = is_explicit
         # Why it has failed.
@@ -96,7 +103,6 @@ class Transaction:
         self._earlier_schema: Schema | None = None
         self._added_names: set[str] = set()
         self.dry_runs = DryRunCost()
-        self.reflection = Reflection()
         # From its first `migration` block on.
         self.migration: Migration | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
@@ -104,17 +110,25 @@ class Transaction:
         # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
         self._is_block = is_block
 
+    @cached_property
+    def reflection(self) -> Reflection:
+        """What answers questions about the schema after its own DDL."""
+        return Reflection()
+
     @property
     def status(self) -> Status:
         """Where it is in its life."""
-        if not self.is_explicit and self.log.is_empty and self._status is Status.ACTIVE:
-            return Status.IDLE
+        if self.takes_statements and not self.is_explicit and self.log.is_empty:
+            return IDLE
         return self._status
+
+    def _leave(self, status: Status) -> None:
+        self.takes_statements, self._status = False, status
 
     @property
     def is_open(self) -> bool:
         """Whether it waits for a commit or a rollback."""
-        return self.status in (Status.ACTIVE, Status.FAILED)
+        return self.status in (ACTIVE, FAILED)
 
     @property
     def has_only_read(self) -> bool:
@@ -144,7 +158,7 @@ class Transaction:
 
         Raises SerializationError if it would read something else now; then nothing is applied.
         """
-        if self._session.is_pipelined:
+        if self._session.pipelines:
             raise NotSupportedError("commit after the pipeline block, not inside of it")
         try:
             yield from self._commit()
@@ -163,7 +177,8 @@ class Transaction:
         # A program for `sqlite3` believes that its writes are still there, and may add more.
         expects_writes = session.mode.like_sqlite3 or session.has_sqlite3_interface
         is_refused = isinstance(error, SerializationError) and not expects_writes
-        self._status, self.error = Status.REFUSED if is_refused else Status.FAILED, error
+        self.error = error
+        self._leave(REFUSED if is_refused else FAILED)
 
     def commit_after(self, flow: Flow[T]) -> Flow[T]:
         """Run `flow`, which has all statements of a transaction of the driver, and commit."""
@@ -182,7 +197,7 @@ class Transaction:
 
     def _commit(self) -> Flow[None]:
         commit = Commit(self._session, self.log, self.workspace, self.lock)
-        self._status = Status.COMMITTING
+        self._leave(COMMITTING)
         is_lost = False
         try:
             if self.error is not None:
@@ -225,7 +240,7 @@ class Transaction:
 
     def discard(self) -> None:
         """End the transaction, and learn nothing from it for the next one."""
-        self._status = Status.ENDED
+        self._leave(ENDED)
         self.lock.abandon()
         self._close_workspace()
 
@@ -247,8 +262,9 @@ class Transaction:
 
     def fail(self, error: Exception) -> None:
         """Refuse all further statements, and let a commit raise `error`. Its lock is not kept any more."""
-        if self._status is not Status.ENDED:
-            self._status, self.error = Status.FAILED, error
+        if self._status is not ENDED:
+            self.error = error
+            self._leave(FAILED)
             self.lock.abandon()
 
     def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
@@ -297,15 +313,15 @@ class Transaction:
 
     def check_usable(self) -> None:
         """Raise OperationalError if the transaction has failed or ended."""
-        if self._status is Status.FAILED and isinstance(self.error, ClusterMovedError):
+        if self._status is FAILED and isinstance(self.error, ClusterMovedError):
             if not (self.is_explicit or self.log.writes or self.log.savepoints):
-                self._status = Status.REFUSED  # a program that only reads never rolls back
+                self._leave(REFUSED)  # a program that only reads never rolls back
             raise self.error
-        if self._status is Status.FAILED:
+        if self._status is FAILED:
             raise OperationalError(
                 f"the transaction has failed, and has to be rolled back before anything else: {self.error}"
             )
-        if self._status is Status.ENDED:
+        if self._status is ENDED:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
                 "Open a connection for each task"
@@ -317,13 +333,12 @@ class Transaction:
         A transaction that began by itself may only read and never commit. It must not fail for that, unless it
         is inside a block, which is a savepoint there.
         """
-        is_asked_for = self.is_explicit or bool(self.log.savepoints)
-        return is_asked_for and self.log.isolation is Isolation.SERIALIZABLE
+        return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
 
     def accepts_follower(self) -> bool:
         """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
         return (
-            self.log.isolation is Isolation.SERIALIZABLE
+            self.log.is_serializable
             and not self.lock.is_taken  # else it must see the last holder's writes
             and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
         )
@@ -366,7 +381,8 @@ class Transaction:
 
     def add(self, write: Write) -> None:
         """Append a write."""
-        self.check_usable()
+        if not self.takes_statements:
+            self.check_usable()
         self.log.add_write(write)
         if write.definition is not None:
             if self.schema is not None:
@@ -378,16 +394,20 @@ class Transaction:
 
     def workspace_for(self, schema: Schema | None) -> Workspace:
         """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
-        self.check_usable()
+        if not self.takes_statements:
+            self.check_usable()
         if self.log.changes_schema:
             schema = self.log.schema.base  # the workspace begins without the DDL
         if schema is None:
             raise NeedsServer("the user may not read the schema")
         if self._session.has_failed_write:
             raise NeedsServer("a write of the last transaction has failed at its commit")
-        workspace = self.workspace = self.workspace or Workspace(self._session, self.log, schema)
-        workspace.check_schema(schema)
-        workspace.raise_limits(self.dry_runs.rows)
+        if (workspace := self.workspace) is None:
+            workspace = self.workspace = Workspace(self._session, self.log, schema)
+        elif schema is not workspace.schema:
+            workspace.check_schema(schema)
+        if self.dry_runs.rows:
+            workspace.raise_limits(self.dry_runs.rows)
         return workspace
 
     def run_after_writes(

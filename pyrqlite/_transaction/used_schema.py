@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from pyrqlite._database.database import SchemaCache
 from pyrqlite._plan.definitions import definition_of
+from pyrqlite._plan.plan import Plan
 from pyrqlite._sql.schema import Schema
 from pyrqlite.errors import SerializationError
 
@@ -31,6 +33,22 @@ class UsedSchema:
         self.names |= names
         if base is not self.latest:
             self._compare(names, base)
+
+    def use_confirmed(self, plan: Plan, base: Schema | None, cache: SchemaCache) -> bool:
+        """Do the same for a plan if the server has confirmed the `base`, and return whether it has."""
+        if not (self.is_confirmed and base is self.latest is cache.schema and cache.expires_at):
+            return False
+        self.names |= plan.asserted_names
+        return True
+
+    def follow_cache(self, cache: SchemaCache) -> bool:
+        """Go on with the cached schema and return True, unless that is old. The transaction has no DDL."""
+        schema = cache.schema
+        if schema is None or not cache.is_fresh():
+            return False
+        if not (schema is self.base is self.latest and cache.time == self.time):
+            self.follow(schema, cache.time_of(schema), has_own_ddl=False)
+        return True
 
     def follow(self, schema: Schema, time: int, *, has_own_ddl: bool) -> None:
         """Go on with the schema that was loaded at this time."""

@@ -21,19 +21,16 @@ from pyrqlite.errors import DatabaseError, NotSupportedError, SerializationError
 
 
 def resolve_violation(
-    session: Session, transaction: Transaction | None, statement: Statement, write: Flow[Outcome]
-) -> Flow[Outcome]:
-    """Run a write. If it fails, undo what SQLite would undo, and raise what `sqlite3` would raise.
+    session: Session, transaction: Transaction | None, statement: Statement, error: DatabaseError
+) -> Flow[DatabaseError]:
+    """Undo what SQLite would undo after a write has failed, and return the error that `sqlite3` would raise.
 
-    Raises NotSupportedError if SQLite may keep a part of the statement.
+    That is a NotSupportedError if SQLite may keep a part of the statement.
     """
-    try:
-        return (yield from write)
-    except DatabaseError as caught:
-        has_failed = transaction is not None and transaction.status is Status.FAILED
-        if has_failed or statement.kind is not StatementKind.WRITE or not _is_from_sqlite(caught):
-            raise
-        error, text = caught, str(caught)
+    has_failed = transaction is not None and transaction.status is Status.FAILED
+    if has_failed or not statement.is_dml or not _is_from_sqlite(error):
+        return error
+    text = str(error)
     try:
         schema = yield from _schema_for(session, transaction, text)
     except BaseException:
@@ -41,7 +38,7 @@ def resolve_violation(
             transaction.fail(error)  # SQLite may have rolled it back
         raise
     if schema is None:
-        raise error
+        return error
     violation = violation_of(text, statement, schema)
     if violation.is_raised:
         error = trigger_error(text)
@@ -58,7 +55,7 @@ def resolve_violation(
         if violation.is_raised:
             yield from transaction.check_consistent()
         yield from transaction.resolve(error, violation.resolutions)
-    raise error
+    return error
 
 
 def classify_script_error(

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
-from pyrqlite._database.mode import Isolation
 from pyrqlite._database.session import Session
 from pyrqlite._plan.covers import Cover, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.sandbox_writes import redefined_table
@@ -50,8 +49,8 @@ class Workspace:
     def __init__(self, session: Session, log: Log, schema: Schema) -> None:
         self._session, self._log = session, log
         self.schema = self._equal_schema = schema
-        self._encoding = session.database.capabilities.encoding
-        self.overridden = session.database.capabilities.overridden
+        self._capabilities = capabilities = session.database.capabilities
+        self._encoding, self.overridden = capabilities.encoding, capabilities.overridden
         self._dependencies = Dependencies(log)
         self.covers = FetchedCovers(session, log, schema, self._dependencies)
         # A cover has changed, and the results of the steps were not compared since.
@@ -86,7 +85,7 @@ class Workspace:
     @property
     def has_old_server(self) -> bool:
         """Whether a node may have an SQLite before 3.53."""
-        return not self._session.database.capabilities.has_exact_json_reals
+        return not self._capabilities.has_exact_json_reals
 
     def raise_limits(self, cost: int) -> None:
         """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
@@ -142,7 +141,7 @@ class Workspace:
 
     def show_undone(self, steps: Iterable[Step]) -> None:
         """Have the commit validate what the success of undone writes has shown."""
-        if self._log.isolation is Isolation.SERIALIZABLE:
+        if self._log.is_serializable:
             for step in steps:
                 self._dependencies.show_undone(step)
 
@@ -268,7 +267,7 @@ class Workspace:
 
     def _is_needed(self, step: Step) -> bool:
         # At READ COMMITTED undone statements promise nothing.
-        is_forgotten = step.is_undone and self._log.isolation is not Isolation.SERIALIZABLE
+        is_forgotten = step.is_undone and not self._log.is_serializable
         return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
 
     def _apply_statement(self, sandbox: TransactionSandbox, step: Step) -> bool:

@@ -15,7 +15,6 @@ from pyrqlite._database.schema import schema_from_results
 from pyrqlite._database.send_write import MOST_PREPARATIONS
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._plan.counts import NO_ROWID, set_rowid
-from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.packing.returning import makes_key
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.provisional import check_use
@@ -23,8 +22,10 @@ from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.schema import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.digest import Told
-from pyrqlite._transaction.keys import assume_free, choose_keys
-from pyrqlite._transaction.sandboxed import define_locally, write_locally
+from pyrqlite._transaction.keys import assume_free, choose_keys, refuse_sequence_read
+from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.rowids import count_up_rowid
+from pyrqlite._transaction.sandboxed import write_locally
 from pyrqlite._transaction.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
@@ -43,34 +44,68 @@ def write_in(
     If the statement fails, or changes fewer rows than expected, perhaps another client has changed what the
     transaction has read. Then this conflict is the error that the application has to know of.
     """
+    log = transaction.log
+    if plan.resolution or log.keys.taken or log.provisional:
+        _check_possible(log, plan, rows)
+    if not rows:
+        return Outcome(rowcount=0)
+    preparations = 1
+    while True:
+        if plan.keys is None or plan.keys.has_keys(rows):
+            keyed = KeyedRows(plan, rows)
+        else:
+            keyed = yield from choose_keys(session, transaction, plan, rows)
+        prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
+        write = _new_write(session, log, plan, keyed, prepared, options)
+        try:
+            outcome = yield from write_locally(
+                session, transaction, write, prepared, options, keyed
+            )
+            if outcome is None:
+                outcome = yield from _run_write(
+                    session, transaction, write, prepared, options, keyed
+                )
+            break
+        except KeyTakenError as taken:
+            session.database.row_keys.clear()
+            log.keys.forget_last()
+            if (preparations := preparations + 1) > MOST_PREPARATIONS:
+                raise taken.error from None
+        except IntegrityError:
+            yield from transaction.check_consistent()
+            raise
+    if keyed.keys:
+        assume_free(session, transaction, plan, keyed.keys)
+    _record(log, write, plan, len(rows), outcome)
+    if 0 <= outcome.rowcount < len(rows):
+        yield from transaction.check_consistent()
+    return outcome
+
+
+def _check_possible(log: Log, plan: WritePlan, rows: Rows) -> None:
+    """Raise NotSupportedError if the commit could not do what a write does now."""
+    refuse_sequence_read(log, plan)
     if plan.resolution == "FAIL":
         raise NotSupportedError(
             "OR FAIL keeps what was done before the failure, which no commit can repeat: use OR ABORT, or an "
             "autocommit connection"
         )
-    if not rows:
-        return Outcome(rowcount=0)
-    check_use(plan, transaction.log.provisional)
-    for _ in range(MOST_PREPARATIONS):
-        keyed = yield from choose_keys(session, transaction, plan, rows)
-        try:
-            outcome = yield from _attempt(session, transaction, plan, keyed, options)
-            break
-        except KeyTakenError as taken:
-            failure = taken.error
-            session.database.row_keys.clear()
-            transaction.log.keys.forget_last()
-        except IntegrityError:
-            yield from transaction.check_consistent()
-            raise
-    else:
-        raise failure
-    if keyed.keys:
-        assume_free(session, transaction, plan, keyed.keys)
-    transaction.log.add_provisional(plan)
-    if 0 <= outcome.rowcount < len(rows):
-        yield from transaction.check_consistent()
-    return outcome
+    if rows:
+        check_use(plan, log.provisional)
+
+
+def _record(log: Log, write: Write, plan: WritePlan, runs: int, outcome: Outcome) -> None:
+    """Complete the outcome of the last write, and record it. Its rowid can be found when the program asks."""
+    if write.is_volatile or log.provisional:
+        log.add_provisional(plan)
+    if write.is_dml and not outcome.is_complete:
+        outcome.infer_changes(plan.counts, runs)
+        outcome.infer_rowid(plan.counts)
+    if write.has_result:
+        write.rowcount = outcome.rowcount
+    if outcome.pending_rowid is not None:
+        write.rowid = outcome.pending_rowid
+        count_up_rowid(log.writes, plan.appended_table, outcome.rowcount)
 
 
 def is_deferrable(session: Session, plan: Plan) -> bool:
@@ -83,43 +118,29 @@ def is_deferrable(session: Session, plan: Plan) -> bool:
     )
 
 
-def _attempt(
+def _new_write(
     session: Session,
-    transaction: Transaction,
+    log: Log,
     original: WritePlan,
     keyed: KeyedRows,
+    prepared: Prepared,
     options: CallOptions,
-) -> Flow[Outcome]:
-    """Add a write by the cheapest way to its result: the workspace, or a dry run."""
-    statement, schema = keyed.plan.statement, keyed.plan.schema
-    prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
-    write = Write(
-        original.statement.text,
-        prepared.completed.access_for(prepared.given),
-        has_result=not session.is_pipelined,
-        definition=statement if statement.kind is StatementKind.DEFINITION else None,
-        is_dml=statement.kind is StatementKind.WRITE,
-        own_key=keyed.column,
-        key_changes=keyed.plan.key_changes.bind(keyed.rows, keyed.keys),
-        is_ordinary=original.is_ordinary,
-        is_volatile=prepared.completed.is_volatile or not options.freeze,
-        steady_table=original.steady_table if options.freeze else None,
-        changed=keyed.plan.changed_columns,
-        schema=schema,
-    )
-    write.has_missed_rows = write.changes_schema and bool(transaction.log.deferred)
-    if is_deferrable(session, original):
-        transaction.log.defer(write)
-    if write.has_result:
-        try:
-            if write.is_dml:
-                return (
-                    yield from write_locally(session, transaction, write, prepared, options, keyed)
-                )
-            return (yield from define_locally(session, transaction, write, prepared))
-        except NeedsServer as reason:
-            transaction.dry_runs.set_cause(write.statement, reason, write.access)
-    return (yield from _run_write(session, transaction, write, prepared, options, keyed))
+) -> Write:
+    """Return the step of a write that has not run yet."""
+    plan, completed = keyed.plan, prepared.completed
+    write = Write(original.statement.text, completed.access_for(prepared.given))
+    write.has_result, write.is_ordinary = not session.pipelines, original.is_ordinary
+    write.is_dml, write.schema = plan.statement.is_dml, plan.schema
+    write.changed, write.own_key = plan.changed_columns, keyed.column
+    write.key_changes = plan.key_changes.bind(keyed.rows, keyed.keys)
+    write.is_volatile = completed.is_volatile or not options.freeze
+    if options.freeze:
+        write.steady_table = original.steady_table
+    if not write.is_dml and plan.statement.kind is StatementKind.DEFINITION:
+        write.definition, write.has_missed_rows = plan.statement, bool(log.deferred)
+    if session.is_migrating and is_deferrable(session, original):
+        log.defer(write)
+    return write
 
 
 # Dry runs

@@ -35,6 +35,8 @@ from pyrqlite.types import Value
 # A literal has to fit into the text of a statement, and the text into memory several times over.
 _LARGEST_BLOB = 1 << 20
 _LARGEST_INTEGER = 2**63 - 1
+_MOST_VALUES = 990  # of a statement that gets a few more, in any SQLite
+_WHOLE = slice(None)
 # Where the values of CURRENT_TIMESTAMP and the others are in `2026-11-23 12:00:00.123`.
 _CURRENT = {
     "current_timestamp": slice(0, 19),
@@ -63,8 +65,13 @@ class Context:
 
     @cached_property
     def time(self) -> str:
-        """`now` for a date function. The Z tells newer SQLite that this is UTC already."""
-        return self.now.replace(tzinfo=None).isoformat(" ", "milliseconds") + "Z"
+        """The `time_text` of `now`."""
+        return time_text(self.now)
+
+
+def time_text(now: datetime.datetime) -> str:
+    """Return a time in UTC for a date function. The Z tells newer SQLite that this is UTC already."""
+    return now.isoformat(" ", "milliseconds")[:23] + "Z"
 
 
 class Frozen(NamedTuple):
@@ -91,7 +98,12 @@ def freeze(
     calls = calls or calls_in(statement)
     if not calls.all:
         return Frozen(statement.text, rows)
-    edits = _known_constants(statement, calls, context)
+    edits = _known_times(statement, calls, context.schema, lambda part: f"'{context.time[part]}'")
+    edits += (
+        _replace(call, _state(call.function, calls, context))
+        for call in calls.all
+        if call.function in STATE_FUNCTIONS
+    )
     frozen = [list(values) for values in rows]
     if statement.kind is not StatementKind.READ:
         for values in rows:
@@ -99,6 +111,34 @@ def freeze(
         edits += _freeze_randoms(statement, calls, frozen, context)
     edits += _freeze_bound_clocks(statement, calls, frozen, context)
     return Frozen(splice(statement.text, edits + keep_names(calls.unnamed, edits)), frozen)
+
+
+class BoundTimes(NamedTuple):
+    """A write with placeholders in place of the clock. Its text, and so its plan, is the same at all times."""
+
+    statement: Statement
+    parts: Sequence[slice]  # their values, as parts of `time_text`
+
+
+def bind_times(statement: Statement, calls: Calls, schema: Schema | None) -> BoundTimes | None:
+    """Return a write with placeholders for the clock; None if it needs `freeze`. Raises the errors of that."""
+    given, parts = statement.placeholders, list[slice]()
+    if not statement.is_dml or calls.randoms or calls.uses_state or given.count > _MOST_VALUES:
+        return None
+    for call in calls.all:
+        if call.has(tree.Parameter) or Meaning.ZONE in map(known_meaning, modifiers_of(call)):
+            return None
+
+    def placeholder(part: slice) -> str:
+        if part not in parts:
+            parts.append(part)
+        return f"?{given.count + 1 + parts.index(part)}"
+
+    if not (edits := _known_times(statement, calls, schema, placeholder)):
+        return None
+    edits += (Edit(each.start, each.stop, f"?{each.number}") for each in given.all)
+    text = splice(statement.text, edits + keep_names(calls.unnamed, edits))
+    return BoundTimes(statement.variant(text), parts)
 
 
 def _freeze_randoms(
@@ -135,20 +175,20 @@ def _freeze_bound_clocks(
     return edits
 
 
-def _known_constants(statement: Statement, calls: Calls, context: Context) -> list[Edit]:
-    """Replace the clocks that the text shows, and the state of the connection."""
+def _known_times(
+    statement: Statement, calls: Calls, schema: Schema | None, sql_of: Callable[[slice], str]
+) -> list[Edit]:
+    """Replace the clocks that the text shows. `sql_of` returns SQL for a part of the `time_text`."""
     edits = []
     for call in calls.all:
         if call.function in _CURRENT:
-            edits.append(_replace(call, f"'{context.time[_CURRENT[call.function]]}'"))
-        elif call.function in STATE_FUNCTIONS:
-            edits.append(_replace(call, _state(call.function, calls, context)))
+            edits.append(_replace(call, sql_of(_CURRENT[call.function])))
         elif omits_time(call):
-            edits.append(_add_argument(call, context.time))
+            edits.append(_add_argument(call, sql_of(_WHOLE)))
         for time in times_of(call):
             if (meaning := known_meaning(time)) in CURRENT_TIME:
-                _refuse_column(statement, bare(time), context.schema)
-                edits += (_replace(time, f"'{context.time}'"), *_show_milliseconds(call, meaning))
+                _refuse_column(statement, bare(time), schema)
+                edits += (_replace(time, sql_of(_WHOLE)), *_show_milliseconds(call, meaning))
     return edits
 
 
@@ -238,12 +278,12 @@ def _bound_clocks(
 def _show_milliseconds(call: tree.Call, meaning: Meaning) -> list[Edit]:
     """Keep the milliseconds of the time 'subsec' with a last modifier. Some others have to be the first."""
     is_needed = meaning is Meaning.SUBSECOND and call.function != "timediff"
-    return [_add_argument(call, "subsec")] if is_needed else []
+    return [_add_argument(call, "'subsec'")] if is_needed else []
 
 
-def _add_argument(call: tree.Call, text: str) -> Edit:
+def _add_argument(call: tree.Call, sql: str) -> Edit:
     closing = call.stop - 1
-    return Edit(closing, closing, f", '{text}'" if call.arguments else f"'{text}'")
+    return Edit(closing, closing, f", {sql}" if call.arguments else sql)
 
 
 def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema | None) -> None:
