@@ -59,7 +59,6 @@ class BaseConnection(Generic[R]):
     _lock: Any
     # The module of PEP 249 that it belongs to.
     _interface = "pyrqlite"
-    _like_sqlite3 = False
 
     #: Makes a value from the bytes of each text in a result, as in `sqlite3`. With `str`, they must be UTF-8.
     text_factory: Callable[[bytes], Any] = str
@@ -112,7 +111,7 @@ class BaseConnection(Generic[R]):
 
         :meta private:
         """
-        self._like_sqlite3 = self.session.has_sqlite3_interface = True
+        self.session.has_sqlite3_interface = True
         self.session.state.foreign_keys = False
 
     def _is_usable(self) -> bool:
@@ -195,7 +194,8 @@ class BaseConnection(Generic[R]):
         Raises ProgrammingError if the connection is closed, and InterfaceError if the value of an option is not
         valid.
         """
-        self.session  # noqa: B018  (raises on a closed connection)
+        if self._session is None:
+            raise closed_error()
         if factory is not None:
             return factory(self)
         cursor = self._cursor_class(self, self.defaults.replace(**options) if options else None)
@@ -214,10 +214,12 @@ class BaseConnection(Generic[R]):
 
         If a write was interrupted before, its outcome is found out first. The flow ends with the deadline.
         """
-        pending_writes.set(())
+        if pending_writes.get():
+            pending_writes.set(())
         if session.interrupted_writes:
             flow = resolve_interrupted_writes(session, flow)
-        flow = on_one_cluster(session, flow)
+        if session.cluster.names is not None:
+            flow = on_one_cluster(session, flow)
         deadline = session.options.deadline
         if deadline is not None:
             flow = with_deadline(flow, deadline)
@@ -227,6 +229,11 @@ class BaseConnection(Generic[R]):
     def _logged(self) -> LoggedCall:
         """Return the block around a call that holds back the driver's log records."""
         return LoggedCall(self._held_records, self._may_report)
+
+    def _pass_on_records(self) -> None:
+        """Pass on the records that are held back, after a call without that block."""
+        with self._logged():
+            pass
 
     def _may_report(self) -> bool:
         """Return whether a log handler could write now, without joining a transaction or waiting for it."""
@@ -250,7 +257,7 @@ class BaseConnection(Generic[R]):
         :meta private:
         """
         if self._session is None:
-            raise ProgrammingError("Cannot operate on a closed database.")
+            raise closed_error()
         return self._session
 
     def _detach(self) -> EngineSession | None:
@@ -294,3 +301,8 @@ class BaseConnection(Generic[R]):
 
     def __getstate__(self) -> None:
         raise InterfaceError("a connection cannot be pickled: open one in each process")
+
+
+def closed_error() -> ProgrammingError:
+    """Return the error for the use of a closed connection."""
+    return ProgrammingError("Cannot operate on a closed database.")

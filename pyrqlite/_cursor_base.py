@@ -57,20 +57,21 @@ class BaseCursor(Generic[R]):
     arraysize = 1
 
     _connection: BaseConnection
-    # If the result is a stream, the rows after `_rows`.
-    _batches: Batches | None = None
-    # With the interface of `sqlite3`: the connection after the last `execute`, if `_rowid` may not tell its rowid.
-    _state: ConnectionState | None = None
-    # The statement ran with a `text_factory`, so its texts may not be UTF-8.
-    _has_raw_texts = False
 
     def __init__(self, connection: BaseConnection, options: CallOptions | None = None) -> None:
         self._connection = connection
         self._defaults = options or connection.defaults
         self._closed = False
-        self._like_sqlite3 = connection._like_sqlite3
+        session = connection._session
+        self._like_sqlite3 = session is not None and session.has_sqlite3_interface
         self._rows: Sequence[Any] | None = None
         self._position = 0
+        # If the result is a stream, the rows after `_rows`.
+        self._batches: Batches | None = None
+        # With the interface of `sqlite3`: the connection after `execute`, if `_rowid` may not tell its rowid.
+        self._state: ConnectionState | None = None
+        # The statement ran with a `text_factory`, so its texts may not be UTF-8.
+        self._has_raw_texts = False
         self._columns: list[tuple[str, str]] | None = None
         self._description: Description | None = None
         self._names: tuple[str, ...] | None = None
@@ -89,7 +90,7 @@ class BaseCursor(Generic[R]):
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
         options_of_call = self._begin(operation, options)
-        session = self._connection.session
+        session = self._connection._session or self._connection.session
         if session.streams:
             yield from read_ahead(session, operation)
         if options_of_call.batch_rows:
@@ -122,7 +123,8 @@ class BaseCursor(Generic[R]):
 
     def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
         """Forget the last result, and return how to send the next statement."""
-        self._check_open()
+        if self._closed:
+            self._check_open()
         if not isinstance(operation, str):
             raise TypeError(f"a statement is a str, not {type(operation).__name__}")
         if listeners:
@@ -138,7 +140,8 @@ class BaseCursor(Generic[R]):
         if self._batches is not None:
             self._batches.close()
             self._batches = None
-        del self.messages[:]
+        if self.messages:
+            self.messages.clear()
         return options_of_call
 
     def with_streams(self) -> Self:
@@ -288,9 +291,9 @@ class BaseCursor(Generic[R]):
         """
         if self._batches is not None:
             self._buffer(self._batches, math.inf)
-        rows = self._result()
-        found = list(rows[self._position :])
-        self._position = len(rows)
+        rows = self._rows or self._result()
+        found = [*rows[self._position :]] if self._position else [*rows]
+        self._position += len(found)
         return self._make_rows(found)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
@@ -424,7 +427,9 @@ class BaseCursor(Generic[R]):
         ]
 
     def _make_rows(self, rows: list[Any]) -> list[R]:
-        rows, factory = self._with_texts(rows), self.row_factory
+        if self._has_raw_texts or self._connection.text_factory is not str:
+            rows = self._with_texts(rows)
+        factory = self.row_factory
         return rows if factory is None else [factory(self, row) for row in rows]
 
 

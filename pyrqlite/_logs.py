@@ -14,17 +14,20 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from types import FrameType
+from types import CodeType, FrameType
 
 logger = logging.getLogger("pyrqlite")
 
 _HANDLE = logging.Handler.handle.__code__
+# The functions that run a call. While nothing is logged but warnings, they save the time of a `LoggedCall`.
+calls: set[CodeType] = set()
 _running: ContextVar[LoggedCall | None] = ContextVar("logged_call", default=None)
 # Whether a listener or a handler has started this code. A task that they create inherits it.
 in_listener: ContextVar[bool] = ContextVar("in_listener", default=False)
 _in_handler: ContextVar[bool] = ContextVar("in_handler", default=False)
-# Those of the driver's own threads, which must not wait for a handler. The next call passes them on.
-_of_threads: deque[logging.LogRecord] = deque(maxlen=20)
+# Those of the driver's own threads, which must not wait for a handler, and the warnings of calls that have no
+# `LoggedCall`. The next call that ends passes them on.
+left_records: deque[logging.LogRecord] = deque(maxlen=20)
 # How the last messages began. A program may store them from a queue of its own, outside of any handler.
 _beginnings: dict[bytes, None] = {}
 _MOST_BEGINNINGS, _BEGINNING = 128, 32
@@ -61,7 +64,7 @@ class LoggedCall:
             return
         if self.records and not self._stores_message():
             self._held.extend(self.records)
-        if (self._held or _of_threads) and self._may_report() and not is_in_handler():
+        if (self._held or left_records) and self._may_report() and not is_in_handler():
             _pass_on(self._held)
 
     def _stores_message(self) -> bool:
@@ -74,11 +77,19 @@ def _hold(record: logging.LogRecord) -> bool:
         return False
     if (call := _running.get()) is not None:
         call.records.append(record)
-    elif threading.current_thread().name.startswith("pyrqlite "):
-        _of_threads.append(record)
+    elif threading.current_thread().name.startswith("pyrqlite ") or _is_in_call():
+        left_records.append(record)
     else:
         return True
     return False
+
+
+def _is_in_call() -> bool:
+    """Return whether the `run` of a connection has called this code."""
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and frame.f_code not in calls:
+        frame = frame.f_back
+    return frame is not None
 
 
 def record_request(body: bytes) -> None:
@@ -90,7 +101,7 @@ def record_request(body: bytes) -> None:
 def _pass_on(held: deque[logging.LogRecord]) -> None:
     token = _in_handler.set(True)
     try:
-        for records in (_of_threads, held):
+        for records in (left_records, held):
             while record := _take(records):
                 _beginnings[record.getMessage().encode(errors="replace")[:_BEGINNING]] = None
                 for old in [*_beginnings][:-_MOST_BEGINNINGS]:

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent import futures
+from functools import partial
 from typing import TypeVar
 
 from pyrqlite._database.groups import send_in_group
@@ -46,7 +47,9 @@ def run(
             answer: Response | list[SendResult] | None = None
             try:
                 if isinstance(step, Send):
-                    request = _watched(step, send, sleep, send_all)
+                    request = step.request
+                    if step.watch is not None:
+                        request.watch = partial(_watch, step.watch, send, sleep, send_all)
                     if request.part is None:
                         answer = send(step.node, request)
                     else:
@@ -72,15 +75,13 @@ def run(
         flow.close()  # a signal handler may have raised between two steps
 
 
-def _watched(
-    step: Send, send: Sender, sleep: Callable[[float], None], send_all: AllSender | None
-) -> Request:
-    """Return the request of a step, with a `watch` that runs the step's flow."""
-    _, request, watch = step
-    if watch is None:
-        return request
-    # _replace() would take twice as long.
-    return Request(*request[:-1], watch=lambda: run(watch(), send, sleep, send_all))
+def _watch(
+    watch: Callable[[], Flow[bool]],
+    send: Sender,
+    sleep: Callable[[float], None],
+    send_all: AllSender | None,
+) -> bool:
+    return run(watch(), send, sleep, send_all)
 
 
 def send_in_threads(step: SendAll, send: Sender) -> list[SendResult]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
+from logging import INFO
 from queue import SimpleQueue
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
@@ -25,6 +26,7 @@ from pyrqlite._engine.control import (
 )
 from pyrqlite._engine.moves import release_own_locks
 from pyrqlite._forks import fork_barrier
+from pyrqlite._logs import calls, left_records, logger
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
@@ -32,6 +34,7 @@ from pyrqlite._transport.io import Flow
 from pyrqlite._watch import WatchedQuery
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError
+from pyrqlite.events import listeners
 from pyrqlite.options import Options, check_policy, takes_options
 from pyrqlite.row import R, RowFactory
 
@@ -87,14 +90,22 @@ class Connection(BaseConnection[R]):
 
         :meta private:
         """
-        session = self.session
+        session = self._session or self.session
         flow = self._with_recovery(session, flow)
+        send = session.cluster.transport.send
         try:
-            with self._logged():
-                if session.mode.autocommit and session.transaction is None:
-                    return run(flow, session.cluster.transport.send)
+            is_shared = session.mode.autocommit and session.transaction is None
+            if logger.isEnabledFor(INFO) or listeners:
+                with self._logged(), nullcontext() if is_shared else self._lock:
+                    return run(flow, send)
+            try:
+                if is_shared:
+                    return run(flow, send)
                 with self._lock:
-                    return run(flow, session.cluster.transport.send)
+                    return run(flow, send)
+            finally:
+                if left_records or self._held_records:
+                    self._pass_on_records()
         except Error:
             raise
         except BaseException:
@@ -274,6 +285,9 @@ class Connection(BaseConnection[R]):
                 raise
         else:
             self.rollback()
+
+
+calls.add(Connection.run.__code__)
 
 
 class _Transaction(AbstractContextManager[None]):

@@ -129,9 +129,9 @@ class Names:
         return (yield step)
 
     def _send(self, step: Send) -> Flow[Response]:
-        node, _, watch = step
+        node, watch = step.node, step.watch
         if watch is not None:
-            step = step._replace(watch=lambda: self.pinned(watch()))
+            step = Send(node, step.request, lambda: self.pinned(watch()))
         seconds = self._cluster.connect_timeout or math.inf
         failed: NotSent | None = None
         tried = self._pins.get(node)
@@ -152,9 +152,8 @@ class Names:
         if self.has_moved:
             raise ClusterMovedError
         try:
-            response: Response = yield step._replace(
-                request=step.request._replace(addresses=addresses)
-            )
+            request = step.request._replace(addresses=addresses)
+            response: Response = yield Send(step.node, request, step.watch)
         except TransportError:
             self._check_soon()
             raise
@@ -173,10 +172,10 @@ class Names:
         if self.has_moved:
             return []
         sends = [
-            Send(node, request._replace(addresses=self._pins.get(node, ())))
-            if has_name(node)
-            else Send(node, request)
-            for node, request, _ in step.sends
+            Send(each.node, each.request._replace(addresses=self._pins.get(each.node, ())))
+            if has_name(each.node)
+            else Send(each.node, each.request)
+            for each in step.sends
         ]
         results: list[SendResult] = yield step._replace(sends=sends)
         answered = sum(isinstance(result.outcome, Response) for result in results)

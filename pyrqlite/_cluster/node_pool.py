@@ -163,7 +163,7 @@ class NodePool:
 
     def mark_alive(self, node: Node) -> None:
         """Forget the failures of `node`."""
-        if node in self._backoffs:
+        if self._backoffs and node in self._backoffs:
             with self._lock:
                 self._backoffs.pop(node, None)
                 self._revision += 1

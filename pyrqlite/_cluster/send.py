@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import logging
 import time
+from logging import DEBUG
 from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.discovery import Probe, find_leader, identify, update_nodes
@@ -46,9 +46,11 @@ from pyrqlite.node import Node
 
 if TYPE_CHECKING:
     from pyrqlite._cluster.cluster import Cluster
+    from pyrqlite._cluster.node_pool import NodePool
 
 _MOST_REDIRECTS = 10
 _SHORT = 500
+_END_OF_RESULTS = b"}]}"
 # If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
 _ELECTION_SECONDS = 4.0
 # For so long a read is sent again to a load balancer that swallows it.
@@ -61,6 +63,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
     """Send `request` until a node answers it with success, as often as that is safe.
 
     Raises OutcomeUnknownError if a write may have been applied, OperationalError if nothing was.
+    No other flow may use `request` meanwhile: see `Send`.
     """
     nodes = cluster.nodes
     kind = request.kind
@@ -74,31 +77,24 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
     else:
         node = nodes.choose(kind)
     while True:
-        is_forwarded = failover is not None and failover.proxy is not None
-        sent = _forwarded(request) if is_forwarded else request
-        is_retry = failover is not None and failover.stalled_at is not None
+        sent, is_forwarded, is_retry = request, False, False
+        if failover is not None:
+            is_retry = failover.stalled_at is not None
+            if failover.proxy is not None:
+                sent, is_forwarded = _forwarded(request), True
         watchdog = Watchdog(cluster, node, kind, is_forwarded, is_retry)
         password_version = cluster.credentials.version
         try:
-            response = _with_body((yield Send(node, sent, watchdog.is_worth_waiting)), request)
+            response: Response = yield Send(node, sent, watchdog.is_worth_waiting)
         except TransportError as error:
             failed = classify_error(error)
         else:
+            if request.download is not None:
+                response = _with_body(response, request)
             if kind.led:
                 watchdog.health.record_leader(response)
-            found = None
-            # The error of a complete call is a short answer, also with the status 200.
-            if response.status != 200 or (
-                len(response.body) <= _SHORT and b'"error"' in response.body
-            ):
-                found = classify_response(response, kind, is_forwarded=is_forwarded)
+            found = _failure_in(response, sent, nodes, is_forwarded)
             if found is None:
-                nodes.mark_alive(response.node)
-                if nodes.leader is None and kind.led and sent.wants_redirect:
-                    nodes.set_leader(response.node)
-                if logger.isEnabledFor(logging.DEBUG):
-                    answer = (response.node, response.status, len(response.body))
-                    logger.debug("%s %s on %s: %s, %d bytes", sent.method, sent.target, *answer)
                 return response
             failed = found
         failover = failover or _Failover(cluster, request)
@@ -107,6 +103,27 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         failover.record_duration(watchdog.sent_at, failed)
         failover.record_stall(node, failed, watchdog)
         node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
+
+
+def _failure_in(
+    response: Response, request: Request, nodes: NodePool, is_forwarded: bool
+) -> FailedAttempt | None:
+    """Return how a request has failed. If it has not, remember that its node is well."""
+    body = response.body
+    # The error of a complete call is a short answer without results, also with the status 200.
+    if response.status != 200 or (
+        body[-3:] != _END_OF_RESULTS and len(body) <= _SHORT and b'"error"' in body
+    ):
+        failed = classify_response(response, request.kind, is_forwarded=is_forwarded)
+        if failed is not None:
+            return failed
+    nodes.mark_alive(response.node)
+    if nodes.leader is None and request.kind.led and request.wants_redirect:
+        nodes.set_leader(response.node)
+    if logger.isEnabledFor(DEBUG):
+        answer = (response.node, response.status, len(body))
+        logger.debug("%s %s on %s: %s, %d bytes", request.method, request.target, *answer)
+    return None
 
 
 def _with_body(response: Response, request: Request) -> Response:

@@ -89,9 +89,17 @@ class OwnWrites:
         elsewhere_at = _last_writes.apart_from((self, confirmed.server))
         return confirmed if confirmed.at > elsewhere_at else None
 
-    def may_have_restarted(self) -> bool:
-        """Return whether the server has to show its clock."""
-        return perf_counter() - self._checked_at >= _RESTART_SECONDS
+    def trusted(self, failed_at: float, now: float) -> Confirmation | None:
+        """Return the confirmation if a read needs no check but that of its server. A request last `failed_at`."""
+        confirmed = self._confirmed
+        if (
+            now - self._checked_at < _RESTART_SECONDS
+            and failed_at < confirmed.at
+            and confirmed.server is not None
+            and confirmed.at > _last_writes.apart_from((self, confirmed.server))
+        ):
+            return confirmed
+        return None
 
     def check(self, confirmed: Confirmation, sent_at: float, clock: int) -> bool:
         """Return whether the clock in an answer has reached the confirmed one."""

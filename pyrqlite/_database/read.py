@@ -29,6 +29,15 @@ def read(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
 ) -> Flow[Outcome]:
     """Return the rows of a SELECT or VALUES, exact."""
+    if options.at_least is None and session.database.local is None:
+        return _read_at_node(session, query, options, snapshot)
+    return _read_recent(session, query, options, snapshot)
+
+
+def _read_recent(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+) -> Flow[Outcome]:
+    """Read from the local file or from a node, if that has the writes that the read must see."""
     local = session.database.local
     if local is not None:
         if options.allows_local and (snapshot is None or snapshot.access is not None):
@@ -38,8 +47,6 @@ def read(
             if found is not None:
                 return found
         options = options_after(session, options)
-    if options.at_least is None:
-        return (yield from _read_at_node(session, query, options, snapshot))
     return (yield from _read_not_older(session, query, options, snapshot, _read_at_node))
 
 

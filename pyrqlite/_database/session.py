@@ -22,13 +22,13 @@ from pyrqlite._database.idempotency_keys import IdempotencyKey
 from pyrqlite._database.mode import Mode
 from pyrqlite._database.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.outcome import Outcome as Outcome
-from pyrqlite._database.own_writes import OwnWrites, Server
+from pyrqlite._database.own_writes import OwnWrites
 from pyrqlite._logs import logger
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._protocol.spool import Spool, SpooledItem
-from pyrqlite._transport.io import Flow, Request, RequestKind, Response
+from pyrqlite._transport.io import Flow, Parameters, Request, RequestKind, Response, target_of
 from pyrqlite.errors import InterfaceError, InternalError, OperationalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from pyrqlite._cluster.names import Names
 
 DEFAULT: Any = object()
+_READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
 
@@ -174,18 +175,95 @@ def send_statements(
     items: Sequence[Item],
     timeout: float | None,
     kind: RequestKind,
+    needs_own_writes: bool = True,
 ) -> Flow[Answer]:
     """Send statements and return the answer. That of the leader has all that this process has written.
 
     Raises the error of the request as a whole; those of statements are in their results.
     """
-    own = session.database.own_writes
-    if own and kind is RequestKind.READ and endpoint.level in (None, "weak") and own.has_any:
-        return (yield from _read_own_writes(session, own, endpoint, items, timeout))
-    sent_at = perf_counter()
-    answer, server = yield from _send(session, endpoint, items, timeout, kind)
-    if own and kind in _WRITES and not endpoint.is_queued:
-        own.record_write(server, sent_at, versions.written_time(items, answer.results))
+    cluster, database = session.cluster, session.database
+    own, capabilities = database.own_writes, database.capabilities
+    confirmed, sent_at = None, perf_counter()
+    is_weak = kind is _READ and endpoint.level in (None, "weak")
+    if is_weak and needs_own_writes and own is not None:
+        confirmed = own.trusted(cluster.failed_at, sent_at)
+        if confirmed is None and own.has_any:
+            return (yield from _read_own_writes(session, own, endpoint, items, timeout))
+    request = _request_of(session, endpoint, items, timeout, kind)
+    response = yield from send_request(cluster, request)
+    version = response.headers.get("x-rqlite-version", "") or ""
+    if version not in capabilities.headers:
+        capabilities.read_header(version)
+    if not capabilities.has_linearizable_reads and kind.repeatable:
+        was_weak = request.parameters.get("level") == "linearizable"
+        if was_weak or not capabilities.is_supported:
+            # Only this answer has shown that the node is old.
+            return (yield from send_statements(session, endpoint, items, timeout, kind, False))
+    answer = _answer_in(response, request, items)
+    if cluster.nodes.proxy is None:
+        answer.server = response.node, response.headers.get("x-rqlite-served-by", "")
+    if own is None:
+        return answer
+    if confirmed is not None:
+        if answer.server != confirmed.server or cluster.failed_at >= confirmed.at:
+            return (yield from _read_confirming(session, own, endpoint, items, timeout))
+    elif kind in _WRITES and not endpoint.is_queued:
+        own.record_write(answer.server, sent_at, versions.written_time(items, answer.results))
+    return answer
+
+
+def _request_of(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
+) -> Request:
+    """Return the request with these statements. Raises NotSupportedError if the server is too old."""
+    capabilities = session.database.capabilities
+    if not capabilities.has_linearizable_reads:
+        if not capabilities.is_supported:
+            raise capabilities.too_old()
+        if endpoint.level == "linearizable":
+            endpoint = endpoint._replace(level="strong")
+    path, parameters, target = _url_of(endpoint, kind.led)
+    body = dumps(items)
+    request = Request("POST", path, body, kind, timeout, parameters, kind.led, target)
+    for each in items:
+        if type(each) is SpooledItem:
+            request.download = Spool()
+            break
+    if session.cluster.log_values:
+        logger.debug("POST %s: %s", target, body.decode())
+    return request
+
+
+@lru_cache(64)
+def _url_of(endpoint: Endpoint, wants_redirect: bool) -> tuple[str, Parameters, str]:
+    """Return the path, the parameters and the target of requests to an endpoint."""
+    parameters = parameters_of(endpoint)
+    return endpoint.path, parameters, target_of(endpoint.path, parameters, wants_redirect)
+
+
+def _answer_in(response: Response, request: Request, items: Sequence[Item]) -> Answer:
+    """Return the answer in a response. Raises the error of the request as a whole."""
+    try:
+        answer = parse_answer(response.body)
+    except InternalError as error:
+        if request.kind.repeatable:
+            error.node = str(response.node)
+            error.attempts = (attempt_at(response.node, str(error)),)
+            raise
+        raise unknown_outcome(response.node, str(error)) from error
+    if answer.error is not None:
+        if request.kind.repeatable or is_sqlite_error(answer.error):
+            raise request_error_at(response.node, answer.error)
+        raise unknown_outcome(response.node, f"200 {answer.error}")
+    results = answer.results
+    if len(results) != len(items) and not (first_error(results) or "queue" in request.parameters):
+        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
+    if request.download is not None and isinstance(request.download, Spool):
+        request.download.restore(items, results)
     return answer
 
 
@@ -196,93 +274,46 @@ def _read_own_writes(
     items: Sequence[Item],
     timeout: float | None,
 ) -> Flow[Answer]:
-    """Read at the level weak; at a higher one if that may lack a write of this process."""
-    cluster, kind = session.cluster, RequestKind.READ
+    """Read at the level weak, with the clock; at a higher level if that may lack a write of this process."""
+    cluster = session.cluster
     confirmed, sent_at = own.confirmation(), perf_counter()
-    with_time = [versions.TIME, *items]
     if confirmed is not None and cluster.failed_at < confirmed.at:
-        if confirmed.server is None or own.may_have_restarted():
-            answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
-            is_current = own.check(confirmed, sent_at, versions.time_in(answer.results.pop(0)))
-        else:
-            answer, server = yield from _send(session, endpoint, items, timeout, kind)
-            is_current = True
-        if is_current and server == confirmed.server and cluster.failed_at < confirmed.at:
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout)
+        is_current = own.check(confirmed, sent_at, clock)
+        if is_current and answer.server == confirmed.server and cluster.failed_at < confirmed.at:
             return answer
-        sent_at = perf_counter()
+    return (yield from _read_confirming(session, own, endpoint, items, timeout))
+
+
+def _read_confirming(
+    session: Session,
+    own: OwnWrites,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+) -> Flow[Answer]:
+    """Read at a level at which the server has applied the complete log, and trust that server from now on."""
+    sent_at = perf_counter()
     try:
         endpoint = endpoint._replace(level="linearizable")
-        answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout)
     except OperationalError as error:
         # At that level the leader waits only for a second until it has applied its log.
         if "timeout waiting for fsm" not in str(error):
             raise
         endpoint = endpoint._replace(level="strong")
-        answer, server = yield from _send(session, endpoint, with_time, timeout, kind)
-    own.confirm(server, sent_at, versions.time_in(answer.results.pop(0)))
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout)
+    own.confirm(answer.server, sent_at, clock)
     return answer
 
 
-def _send(
-    session: Session,
-    endpoint: Endpoint,
-    items: Sequence[Item],
-    timeout: float | None,
-    kind: RequestKind,
-) -> Flow[tuple[Answer, Server]]:
-    """Send statements as they are. Return the answer, and the server that has run them."""
-    capabilities = session.database.capabilities
-    if not capabilities.is_supported:
-        raise capabilities.too_old()
-    if endpoint.level == "linearizable" and not capabilities.has_linearizable_reads:
-        endpoint = endpoint._replace(level="strong")
-    spool = Spool() if SpooledItem in map(type, items) else None
-    request = Request(
-        "POST",
-        endpoint.path,
-        dumps(items),
-        kind,
-        timeout,
-        parameters_of(endpoint),
-        wants_redirect=kind.led,
-        download=spool,
-    )
-    if session.cluster.log_values:
-        logger.debug("%s %s: %s", request.method, request.target, (request.body or b"").decode())
-    answered = yield from send_request(session.cluster, request)
-    version = answered.headers.get("x-rqlite-version", "") or ""
-    if version not in capabilities.headers:
-        capabilities.read_header(version)
-    was_weak = endpoint.level == "linearizable" and not capabilities.has_linearizable_reads
-    if kind.repeatable and (was_weak or not capabilities.is_supported):
-        # Only this answer has shown that the node is old.
-        return (yield from _send(session, endpoint, items, timeout, kind))
-    answer = _parse(answered, kind)
-    results = answer.results
-    if len(results) != len(items) and first_error(results) is None and not endpoint.is_queued:
-        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
-    if spool is not None:
-        spool.restore(items, results)
-    if session.cluster.nodes.proxy is not None:
-        return answer, None
-    return answer, (answered.node, answered.headers.get("x-rqlite-served-by", ""))
-
-
-def _parse(answered: Response, kind: RequestKind) -> Answer:
-    """Return the answer in a response. Raises the error of the request as a whole."""
-    try:
-        answer = parse_answer(answered.body)
-    except InternalError as error:
-        if kind.repeatable:
-            error.node = str(answered.node)
-            error.attempts = (attempt_at(answered.node, str(error)),)
-            raise
-        raise unknown_outcome(answered.node, str(error)) from error
-    if answer.error is not None:
-        if kind.repeatable or is_sqlite_error(answer.error):
-            raise request_error_at(answered.node, answer.error)
-        raise unknown_outcome(answered.node, f"200 {answer.error}")
-    return answer
+def _read_with_clock(
+    session: Session, endpoint: Endpoint, items: Sequence[Item], timeout: float | None
+) -> Flow[tuple[Answer, int]]:
+    """Return the answer to queries, and the clock of the server's version table."""
+    with_time = [versions.TIME, *items]
+    answer = yield from send_statements(session, endpoint, with_time, timeout, _READ, False)
+    return answer, versions.time_in(answer.results.pop(0))
 
 
 def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:

@@ -31,7 +31,6 @@ class Endpoint(NamedTuple):
     has_keys_off: bool = False
 
 
-@lru_cache(64)
 def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:
     """Return the fields that are set, by the names that they have in a URL."""
     fields: dict[str, str | bool | None] = {

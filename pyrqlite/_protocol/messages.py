@@ -7,9 +7,9 @@ JSON is written and read by orjson if it is installed, otherwise by the standard
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite.errors import DatabaseError, InternalError
@@ -29,9 +29,13 @@ def item(text: str, values: Sequence[Value] = ()) -> Item:
     """Return a statement and its values as a part of a request's body."""
     if not values:
         return text
-    if bytes not in map(type, values):
-        return [text, *values]
-    return [text, *[_blob_literal(value) if type(value) is bytes else value for value in values]]
+    for value in values:
+        if type(value) is bytes:
+            return [
+                text,
+                *[_blob_literal(each) if type(each) is bytes else each for each in values],
+            ]
+    return [text, *values]
 
 
 def _blob_literal(value: bytes) -> str:
@@ -42,7 +46,17 @@ def _blob_literal(value: bytes) -> str:
 # Answers
 
 
-@dataclass(slots=True)
+class _NewList:
+    """The default of an attribute: an empty list for each instance that asks."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        return self if instance is None else vars(instance).setdefault(self._name, [])
+
+
+@dataclass(init=False)
 class Result:
     """The server's result of one statement.
 
@@ -50,12 +64,25 @@ class Result:
     without one the server guesses from the first row, or leaves them empty.
     """
 
-    columns: list[str] | None
-    types: list[str]
-    values: list[list[Any]]
-    last_insert_id: int | None
-    rows_affected: int
-    error: str | None
+    # They have the server's names, which leaves out what is empty.
+    columns: list[str] | None = None
+    types: list[str] = cast("Any", _NewList())
+    values: list[list[Any]] = cast("Any", _NewList())
+    last_insert_id: int | None = None
+    rows_affected: int = 0
+    error: str | None = None
+
+    def __init__(
+        self,
+        columns: list[str] | None,
+        types: list[str],
+        values: list[list[Any]],
+        last_insert_id: int | None,
+        rows_affected: int,
+        error: str | None,
+    ) -> None:
+        self.columns, self.types, self.values = columns, types, values
+        self.last_insert_id, self.rows_affected, self.error = last_insert_id, rows_affected, error
 
     def check(self) -> Result:
         """Return the result; raise the statement's error if there is one."""
@@ -70,23 +97,23 @@ class Answer:
 
     results: list[Result]
     error: str | None = None
+    # What tells the server that has run the statements from the others; None if that is not known.
+    server: Hashable | None = None
+
+
+_new = object.__new__
 
 
 def parse_answer(body: bytes) -> Answer:
     """Parse the answer of `/db/execute`, `/db/query` or `/db/request`; raise InternalError for anything else."""
     try:
         data = loads(body)
-        results = [
-            Result(
-                each.get("columns"),
-                each.get("types") or [],
-                each.get("values") or [],
-                each.get("last_insert_id"),
-                each.get("rows_affected", 0),
-                each.get("error"),
-            )
-            for each in data["results"]
-        ]
+        results = []
+        for each in data["results"]:
+            # A commit has dozens of results, and most are not read. So their fields are not copied.
+            result = _new(Result)
+            result.__dict__ = each
+            results.append(result)
     except (ValueError, TypeError, KeyError, AttributeError):
         start = body[:200].decode(errors="replace")
         raise InternalError(

@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
@@ -153,6 +153,23 @@ class Bound:
 # A text that looks like a blob travels with one more character in front.
 _AS_TEXT = "substr({},2)"
 _TIMES_INFINITY = "({}*9e999)"
+
+
+def are_bound(values: Sequence[Any]) -> bool:
+    """Return True for the most common values that `bind` leaves as they are."""
+    for value in values:
+        kind = type(value)
+        if kind is int:
+            if not _INT_MIN <= value <= _INT_MAX:
+                return False
+        elif kind is str:
+            if "'" in value or not value.isascii():
+                return False
+        elif kind is float and not math.isfinite(value):
+            return False
+        if kind not in AS_THEY_ARE:
+            return False
+    return True
 
 
 def bind(values: Sequence[object], adapt: Adapt) -> Bound:

@@ -15,7 +15,7 @@ from pyrqlite._forks import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.statements import parse_tokens
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.parameters import Placeholders, apply_templates, bind
+from pyrqlite._sql.parameters import Placeholders, apply_templates, are_bound, bind
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite._sql.tree import Node
@@ -95,6 +95,8 @@ class Statement:
 
     def bind(self, values: Sequence[object]) -> Query:
         """Return the statement with these values, which are in the order of their numbers."""
+        if are_bound(values):
+            return Query(self, self, [*values])  # type: ignore[list-item]
         bound = bind(values, adapt)
         if not bound.templates:
             return Query(self, self, bound.values)

@@ -19,8 +19,6 @@ from pyrqlite.node import Node
 if TYPE_CHECKING:
     import ssl
 
-    from pyrqlite._transport.http1 import ParsedResponse
-
 
 # SO_LINGER: the socket is closed by a reset, and the kernel sends nothing more.
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)
@@ -62,7 +60,7 @@ class TransportOptions:
     client_key: str | None = None
     insecure: bool = False
     ssl_context: ssl.SSLContext | None = None
-    _lines: tuple[bytes, ...] = field(init=False, repr=False)
+    _lines: tuple[str, ...] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
         for name, value in self.headers.items():
@@ -75,13 +73,16 @@ class TransportOptions:
         headers = {**self.headers, "Authorization": value}
         vars(self).update(headers=headers, _lines=_header_lines(headers))
 
-    def message(self, head: str, request: Request) -> memoryview:
-        """Return the bytes of a request: `head`, the shared headers, and the body.
+    def message(self, request: Request, host: str) -> bytes:
+        """Return the bytes of a request to this `host:port`.
 
-        It is a view because the repr of that does not show the credentials, as in a report of an error.
+        They have the credentials. Reports of errors show variables, so keep them only as a memoryview.
         """
-        start, body = head.encode("latin-1"), request.body or b""
-        return memoryview(b"".join((start, self._lines[request.is_anonymous], body)))
+        body = request.body or b""
+        return (
+            f"{request.method} {request.target} HTTP/1.1\r\nHost: {host}\r\n"
+            f"Content-Length: {len(body)}\r\n{self._lines[request.is_anonymous]}"
+        ).encode("latin-1") + body
 
     def connect_seconds(self, request: Request) -> float | None:
         """Return how long to wait for a connection for this request."""
@@ -112,11 +113,11 @@ class TransportOptions:
             ) from error
 
 
-def _header_lines(headers: Mapping[str, str]) -> tuple[bytes, ...]:
+def _header_lines(headers: Mapping[str, str]) -> tuple[str, ...]:
     """Return the headers as HTTP writes them: with the credentials, and without them."""
     lines = {name: f"{name}: {value}\r\n" for name, value in headers.items()}
     both = (lines, {**lines, "Authorization": ""})
-    return tuple(f"{''.join(each.values())}\r\n".encode("latin-1") for each in both)
+    return tuple(f"{''.join(each.values())}\r\n" for each in both)
 
 
 @lru_cache(16)  # to read the system's certificates takes as long as a hundred requests
@@ -158,7 +159,7 @@ def connect_error(error: BaseException, seconds: float | None = None) -> NotSent
     return (HandshakeCut if is_cut else NotSent)(reason(error, "connection", seconds))
 
 
-def is_worth_keeping(answer: ParsedResponse) -> bool:
+def is_worth_keeping(answer: Response) -> bool:
     """Return whether to use the socket of this response again.
 
     A load balancer may tie a socket to one node. If that is cut off from the others, a new socket finds another.
@@ -196,4 +197,5 @@ def next_probe_delay(waited: float, timeout: float | None) -> float:
         return PROBE_INTERVAL
     if waited >= timeout:
         raise TimeoutError
-    return min(PROBE_INTERVAL, timeout - waited)
+    left = timeout - waited
+    return left if left < PROBE_INTERVAL else PROBE_INTERVAL

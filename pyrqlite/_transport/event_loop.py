@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import select
 import socket
 import time
 from collections import defaultdict, deque
@@ -29,7 +30,7 @@ from pyrqlite._transport import (
     next_probe_delay,
     reason,
 )
-from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
+from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
 from pyrqlite._transport.io import (
     Address,
     AnswerLost,
@@ -57,7 +58,7 @@ class AsyncioTransport:
 
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
-        self._idle: dict[Node, list[_LoopConnection]] = {}
+        self._idle = defaultdict[Node, list[_LoopConnection]](list)
         self._limits = defaultdict[Node, ConnectionLimit](lambda: ConnectionLimit(MAX_CONNECTIONS))
         self._connections: set[_LoopConnection] = set()
         self._closed = False
@@ -67,49 +68,47 @@ class AsyncioTransport:
         """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
         if request.is_transfer:
             return await self._send_in_thread(node, request)
-        if request.has_own_socket:
-            return await self._send(node, request)
-        limit = self._limits[node]
-        await limit.acquire(request.until)
+        limit = None if request.has_own_socket else self._limits[node]
+        if limit is not None and not limit.take():
+            await limit.acquire(request.until)
+        connection = None
         try:
-            return await self._send(node, request)
-        except NodeUnresponsive as error:
-            limit.fail_waiting(str(error))
+            kept = None if limit is None else self._take_idle(node, request.addresses)
+            connection = kept or await self._connect(node, request)
+            waiter = connection.write(request, self._options)
+            try:
+                answer = await waiter
+            except TimeoutError as error:
+                answer = await connection.wait_longer(request, error)
+        except BaseException as error:
+            if connection is not None:
+                connection.reset()
+                self._raise_if_lost(node, request, error)
             raise
         finally:
-            limit.release()
-
-    async def _send(self, node: Node, request: Request) -> Response:
-        kept = None if request.has_own_socket else self._take_idle(node, request.addresses)
-        connection = kept or await self._connect(node, request)
-        connection.parser.download = request.download
-        body = request.body or b""
-        head = (
-            f"{request.method} {request.target} HTTP/1.1\r\nHost: {node.netloc}\r\n"
-            f"Content-Length: {len(body)}\r\n"
-        )
-        try:
-            answer = await connection.send(
-                self._options.message(head, request), request.timeout, request.watch
-            )
-        except (OSError, InvalidResponse, NodeUnresponsive) as error:
-            connection.reset()
-            # What has happened to one socket has often happened to all.
-            while not request.has_own_socket and (other := self._take_idle(node)):
-                other.close()
-            if isinstance(error, NodeUnresponsive):
-                raise
-            text = reason(error, "answer", request.timeout)
-            raise AnswerLost(text, timed_out=is_timeout(error)) from error
-        except BaseException:
-            connection.reset()
-            raise
-        is_reusable = is_worth_keeping(answer) and connection.has_sent_all
-        if is_reusable and not (request.has_own_socket or self._closed):
-            self._idle.setdefault(node, []).append(connection)
+            if connection is not None:
+                connection.waiter = None
+            if limit is not None:
+                limit.release()
+        is_needed = limit is not None and not self._closed
+        if is_needed and is_worth_keeping(answer) and connection.has_sent_all:
+            self._idle[node].append(connection)
         else:
             connection.close()
-        return Response(answer.status, answer.headers, answer.body, node)
+        return answer
+
+    def _raise_if_lost(self, node: Node, request: Request, error: BaseException) -> None:
+        """Raise AnswerLost if this is the error of a broken connection."""
+        if not isinstance(error, (OSError, InvalidResponse, NodeUnresponsive)):
+            return
+        # What has happened to one socket has often happened to all.
+        while not request.has_own_socket and (other := self._take_idle(node)):
+            other.close()
+        if not isinstance(error, NodeUnresponsive):
+            text = reason(error, "answer", request.timeout)
+            raise AnswerLost(text, timed_out=is_timeout(error)) from error
+        if not request.has_own_socket:
+            self._limits[node].fail_waiting(str(error))
 
     async def _send_in_thread(self, node: Node, request: Request) -> Response:
         """Send a request whose bodies are not held in memory. A cancellation ends it before it is raised."""
@@ -144,7 +143,7 @@ class AsyncioTransport:
         self, node: Node, addresses: tuple[Address, ...] | None = None
     ) -> _LoopConnection | None:
         """Return an idle connection that the node has not closed meanwhile, or None."""
-        idle = self._idle.get(node)
+        idle = self._idle[node]
         while idle:
             connection = idle.pop()
             if connection.is_usable and (addresses is None or connection.address in addresses):
@@ -173,7 +172,7 @@ class AsyncioTransport:
 
     async def _connect_to(self, address: Address, node: Node, request: Request) -> _LoopConnection:
         loop = asyncio.get_running_loop()
-        connection = _LoopConnection(loop, self._connections)
+        connection = _LoopConnection(loop, self._connections, node)
         connection.address = address
         context = self._options.make_ssl_context() if node.scheme == "https" else None
         connecting = loop.create_connection(
@@ -264,10 +263,16 @@ class ConnectionLimit:
         """Whether a place is taken."""
         return self._free < self._places
 
+    def take(self) -> bool:
+        """Take a place if one is free, and return whether that was so."""
+        if not self._free:
+            return False
+        self._free -= 1
+        return True
+
     async def acquire(self, until: float | None) -> None:
         """Take a place, or raise DeadlineExceeded if none is free `until` then (time.monotonic())."""
-        if self._free:
-            self._free -= 1
+        if self.take():
             return
         loop = asyncio.get_running_loop()
         place: asyncio.Future[None] = loop.create_future()
@@ -312,14 +317,18 @@ def _refuse(place: asyncio.Future[None], error: NotSent) -> None:
 class _LoopConnection(asyncio.Protocol):
     """A connection to a node, which carries one request at a time."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, connections: set[_LoopConnection]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, connections: set[_LoopConnection], node: Node
+    ) -> None:
         self._loop = loop
+        self._host = node.netloc
         self._connections = connections
         self._transport: asyncio.Transport | None = None
         self._is_reset = False
+        self._poll = select.poll() if hasattr(select, "poll") else None
         self.address: Address = ()
-        self._waiter: asyncio.Future[ParsedResponse] | None = None
-        self.parser = ResponseParser()
+        self.waiter: asyncio.Future[Response] | None = None
+        self.parser = ResponseParser(node)
         # When data last moved either way, and for how long the next may take.
         self._active_at = 0.0
         self._idle_limit: float | None = None
@@ -328,36 +337,38 @@ class _LoopConnection(asyncio.Protocol):
         self._timer_at = 0.0
         self.gone: asyncio.Future[None] = loop.create_future()
 
-    async def send(
-        self, data: memoryview, timeout: float | None, watch: Watch | None
-    ) -> ParsedResponse:
-        """Send a request and return the response; raises OSError, InvalidResponse or TimeoutError."""
-        assert self._transport is not None
-        if not self._is_open:
+    def write(self, request: Request, options: TransportOptions) -> asyncio.Future[Response]:
+        """Send a request. Return the future of the response, or of OSError, InvalidResponse or TimeoutError."""
+        transport = self._transport
+        if transport is None or transport.is_closing():
             raise NotSent("the node has closed the connection")
-        self._waiter = self._loop.create_future()
-        self._transport.write(data)
-        self._unsent = self._transport.get_write_buffer_size()
+        self.parser.download = request.download
+        self.waiter = waiter = self._loop.create_future()
+        transport.write(memoryview(options.message(request, self._host)))
+        self._unsent = transport.get_write_buffer_size()
         self._active_at = self._loop.time()
-        self._set_idle_limit(timeout if watch is None else next_probe_delay(0.0, timeout))
-        try:
-            while True:
-                try:
-                    return await self._waiter
-                except TimeoutError:
-                    # If the kernel gives up a connection, it raises this class too.
-                    if watch is None or not self._is_open:
-                        raise
-                    await self._ask_watch(timeout, watch)
-        finally:
-            self._waiter = None
+        timeout = request.timeout
+        self._set_idle_limit(timeout if request.watch is None else next_probe_delay(0.0, timeout))
+        return waiter
+
+    async def wait_longer(self, request: Request, error: TimeoutError) -> Response:
+        """Go on waiting after a time-out, for as long as the request's watch agrees."""
+        # If the kernel gives up a connection, it raises this class too.
+        while request.watch is not None and self._is_open:
+            await self._ask_watch(request.timeout, request.watch)
+            assert self.waiter is not None
+            try:
+                return await self.waiter
+            except TimeoutError as again:
+                error = again
+        raise error
 
     async def _ask_watch(self, timeout: float | None, watch: Watch) -> None:
         """Ask the watch whether to go on waiting; raises TimeoutError or NodeUnresponsive."""
         waited = self._loop.time() - self._active_at
         limit = waited + next_probe_delay(waited, timeout)
         self._idle_limit = None
-        self._waiter = waiter = self._loop.create_future()
+        self.waiter = waiter = self._loop.create_future()
         try:
             if not await watch() and not waiter.done():
                 raise NodeUnresponsive
@@ -379,8 +390,11 @@ class _LoopConnection(asyncio.Protocol):
 
         If anything has come since the last response, the node has closed it: the loop may not know yet.
         """
-        is_recent = self._loop.time() - self._active_at < MAX_IDLE_SECONDS
-        return is_recent and self._is_open and not wait_for_read(self._socket, timeout=0.0)
+        if self._loop.time() - self._active_at >= MAX_IDLE_SECONDS or not self._is_open:
+            return False
+        if self._poll is None:
+            return not wait_for_read(self._socket, timeout=0.0)
+        return not self._poll.poll(0)
 
     @property
     def has_sent_all(self) -> bool:
@@ -395,7 +409,7 @@ class _LoopConnection(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection, with a reset if a request is not finished."""
-        if self._waiter is not None or self._transport is None or not self.has_sent_all:
+        if self.waiter is not None or self._transport is None or not self.has_sent_all:
             self.reset()
         elif self._transport.get_extra_info("ssl_object") is None:
             self._transport.close()
@@ -421,35 +435,37 @@ class _LoopConnection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         self._socket: socket.socket = transport.get_extra_info("socket")
         keep_alive(self._socket)
+        if self._poll is not None:
+            self._poll.register(self._socket, select.POLLIN)
         if self._is_reset:
             self.reset()
 
     def data_received(self, data: bytes) -> None:
-        if self._waiter is None or self._waiter.done():
+        if self.waiter is None or self.waiter.done():
             self.reset()  # no request is waiting for it
             return
         self._active_at = self._loop.time()
         try:
             answer = self.parser.feed(data)
         except InvalidResponse as error:
-            self._waiter.set_exception(error)
+            self.waiter.set_exception(error)
         else:
             if answer is not None:
-                self._waiter.set_result(answer)
+                self.waiter.set_result(answer)
 
     def eof_received(self) -> None:
-        if self._waiter is None or self._waiter.done():
+        if self.waiter is None or self.waiter.done():
             return
         try:
-            self._waiter.set_result(self.parser.end())
+            self.waiter.set_result(self.parser.end())
         except InvalidResponse as error:
-            self._waiter.set_exception(error)
+            self.waiter.set_exception(error)
 
     def connection_lost(self, exc: Exception | None) -> None:
         if isinstance(exc, ConnectionResetError) and self.parser.is_refusal:
             self.eof_received()
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_exception(exc or ConnectionResetError("the connection was closed"))
+        if self.waiter is not None and not self.waiter.done():
+            self.waiter.set_exception(exc or ConnectionResetError("the connection was closed"))
         if self._timer is not None:
             self._timer.cancel()
         self._connections.discard(self)
@@ -465,7 +481,7 @@ class _LoopConnection(asyncio.Protocol):
 
     def _check_idle(self) -> None:
         self._timer = None
-        if self._waiter is None or self._waiter.done() or self._idle_limit is None:
+        if self.waiter is None or self.waiter.done() or self._idle_limit is None:
             return
         assert self._transport is not None
         unsent = self._transport.get_write_buffer_size()
@@ -475,4 +491,4 @@ class _LoopConnection(asyncio.Protocol):
         if until > self._loop.time():
             self._set_timer(until)
         else:
-            self._waiter.set_exception(TimeoutError())
+            self.waiter.set_exception(TimeoutError())

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import NoReturn
 
 import httptools
 
-from pyrqlite._transport.io import Download, Headers
+from pyrqlite._transport.io import Download, Headers, Response
+from pyrqlite.node import EMBEDDED, Node
 
 # So many bytes may come in a row that are not part of the body.
 _MAX_OVERHEAD = 1 << 16
@@ -18,16 +18,6 @@ _MAX_DIGITS = 20  # of a length without padding
 
 class InvalidResponse(Exception):
     """The response is not HTTP, or not complete."""
-
-
-@dataclass(slots=True)
-class ParsedResponse:
-    """A response, and whether the connection can carry another request."""
-
-    status: int
-    headers: Headers
-    body: bytes
-    reusable: bool
 
 
 def _decoded(headers: dict[bytes, bytes]) -> Headers:
@@ -39,9 +29,10 @@ def _decoded(headers: dict[bytes, bytes]) -> Headers:
 class ResponseParser:
     """Reads the responses of one connection. It cannot read those to HEAD, which the driver does not send."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: Node) -> None:
+        self._node = node
         self._parser = httptools.HttpResponseParser(self)
-        self._response: ParsedResponse | None = None
+        self._response: Response | None = None
         self._rejection: InvalidResponse | None = None
         # It takes the body of the next response, if that has the status 200.
         self.download: Download | None = None
@@ -54,30 +45,17 @@ class ResponseParser:
         self._headers: dict[bytes, bytes] = {}
         self._body: list[bytes] = []
 
-    def feed(self, data: bytes) -> ParsedResponse | None:
+    def feed(self, data: bytes) -> Response | None:
         """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
         if self._is_between_responses and self.download is None:
-            end = data.find(b"\r\n\r\n") + 4
-            if end >= 4 and (head := self._parse_head(data[:end])):
-                status, headers, length = head
-                if len(data) - end == length:
-                    return ParsedResponse(status, headers, data[end:], True)
+            head, end, body = data.partition(b"\r\n\r\n")
+            if end and (parsed := _parse_head(head)):
+                status, headers, length = parsed
+                if len(body) == length:
+                    return Response(status, headers, body, self._node, True)
         return self._feed(data)
 
-    @staticmethod
-    @lru_cache(64)  # within a second, the heads of a node differ only in the length
-    def _parse_head(head: bytes) -> tuple[int, Headers, int] | None:
-        """Return status, headers and length if a body of known length follows, and the connection stays open."""
-        alone = ResponseParser()
-        alone._feed(head)
-        length = alone._headers.get(b"content-length")
-        is_reusable = alone._parser.should_keep_alive()
-        del alone._parser  # a cycle
-        if alone._status < 200 or length is None or not is_reusable or len(length) > _MAX_DIGITS:
-            return None
-        return alone._status, _decoded(alone._headers), int(length)
-
-    def _feed(self, data: bytes) -> ParsedResponse | None:
+    def _feed(self, data: bytes) -> Response | None:
         self._is_between_responses = False
         self._overhead += len(data)
         try:
@@ -109,15 +87,15 @@ class ResponseParser:
         """Whether the status refuses the request. If the node has not read all of it, a reset may follow."""
         return self._status >= 400
 
-    def end(self) -> ParsedResponse:
+    def end(self) -> Response:
         """Return the response after the connection was closed; raises InvalidResponse if it is not complete."""
         if self._status < 200 or self._headers.keys() & {b"content-length", b"transfer-encoding"}:
             raise InvalidResponse("the node closed the connection before its answer was complete")
         return self._collect(reusable=False)
 
-    def _collect(self, *, reusable: bool) -> ParsedResponse:
+    def _collect(self, *, reusable: bool) -> Response:
         body = b"".join(self._body)
-        response = ParsedResponse(self._status, _decoded(self._headers), body, reusable)
+        response = Response(self._status, _decoded(self._headers), body, self._node, reusable)
         self.download = None
         self._overhead = 0
         self._reset()
@@ -158,3 +136,16 @@ class ResponseParser:
             self._reset()  # the final response follows
         else:
             self._response = self._collect(reusable=self._parser.should_keep_alive())
+
+
+@lru_cache(64)  # within a second, the heads of a node differ only in the length
+def _parse_head(head: bytes) -> tuple[int, Headers, int] | None:
+    """Return status, headers and length if a body of known length follows, and the connection stays open."""
+    alone = ResponseParser(EMBEDDED)
+    alone._feed(head + b"\r\n\r\n")
+    length = alone._headers.get(b"content-length")
+    is_reusable = alone._parser.should_keep_alive()
+    del alone._parser  # a cycle
+    if alone._status < 200 or length is None or not is_reusable or len(length) > _MAX_DIGITS:
+        return None
+    return alone._status, _decoded(alone._headers), int(length)

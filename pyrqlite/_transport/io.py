@@ -9,9 +9,10 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Generator, Hashable, Mapping, Sequence
 from concurrent.futures import Future
-from functools import lru_cache
-from types import MappingProxyType
-from typing import Any, NamedTuple, Protocol, TypeVar
+from dataclasses import dataclass, field
+from functools import cache
+from operator import attrgetter
+from typing import Any, ClassVar, NamedTuple, Protocol, Self, TypeVar
 from urllib.parse import quote
 
 from pyrqlite.node import Node
@@ -94,7 +95,27 @@ Address = tuple[Any, ...]
 Watch = Callable[[], Any]  # returns a bool, or an awaitable of one
 
 
-class Request(NamedTuple):
+class _Record:
+    """The base of what each request makes. A named tuple takes twice as long to make and to read."""
+
+    __slots__ = ()
+    __match_args__: ClassVar[tuple[str, ...]]
+
+    def _replace(self, **changes: Any) -> Self:
+        """Return a copy with these changes."""
+        made = type(self)(*_fields_of(self.__match_args__)(self))
+        for name, value in changes.items():
+            setattr(made, name, value)
+        return made
+
+
+@cache
+def _fields_of(names: tuple[str, ...]) -> Callable[[object], tuple[Any, ...]]:
+    return attrgetter(*names)
+
+
+@dataclass(slots=True)
+class Request(_Record):
     """One HTTP request, to any node."""
 
     method: str
@@ -103,9 +124,11 @@ class Request(NamedTuple):
     kind: RequestKind
     # For how many seconds the node may send nothing; None waits for ever.
     timeout: float | None
-    parameters: Parameters = MappingProxyType({})
+    parameters: Parameters = field(default_factory=dict)
     # A follower answers by a redirect and does not forward the request. Only that proves that it was not applied.
     wants_redirect: bool = False
+    # The path and the query, for the first line of the request. It follows from the fields above.
+    target: str = ""
     # It replaces `body`.
     upload: Upload | None = None
     # It takes the body of the response.
@@ -124,23 +147,33 @@ class Request(NamedTuple):
     part: Part | None = None
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.
-    watch: Watch | None = None
+    watch: Watch | None = field(default=None, compare=False)
+
+    def __post_init__(self) -> None:
+        if not self.target:
+            self.target = target_of(self.path, self.parameters, self.wants_redirect)
+
+    def _replace(self, **changes: Any) -> Self:
+        made = _Record._replace(self, **changes)
+        if not _OF_TARGET.isdisjoint(changes):
+            made.target = target_of(made.path, made.parameters, made.wants_redirect)
+        return made
 
     @property
     def is_transfer(self) -> bool:
         """Whether it is a backup or a load, which gets a connection of its own."""
         return self.upload is not None or (self.download is not None and not self.body)
 
-    @property
-    def target(self) -> str:
-        """The path and the query, for the first line of the request."""
-        return _target(self.path, self.wants_redirect, *self.parameters.items())
+
+_OF_TARGET = frozenset({"path", "parameters", "wants_redirect"})
 
 
-@lru_cache(64)
-def _target(path: str, wants_redirect: bool, *parameters: tuple[str, str | bool | None]) -> str:
+def target_of(path: str, parameters: Parameters, wants_redirect: bool) -> str:
+    """Return the `target` of a request."""
     query = [
-        name if value is True else f"{name}={quote(value)}" for name, value in parameters if value
+        name if value is True else f"{name}={quote(value)}"
+        for name, value in parameters.items()
+        if value
     ]
     if wants_redirect:
         query.append("redirect")
@@ -154,20 +187,24 @@ class Headers(Protocol):
         """Return the header's value, or the default."""
 
 
-class Response(NamedTuple):
+@dataclass(slots=True)
+class Response(_Record):
     """A node's response."""
 
     status: int
     headers: Headers
     body: bytes
     node: Node
+    # Its connection can carry another request.
+    reusable: bool = field(default=False, compare=False)
 
 
-class Send(NamedTuple):
+@dataclass(slots=True)
+class Send(_Record):
     """Send the request to the node. The flow is sent a Response, or a TransportError is thrown into it.
 
     While the node does not answer, the runner runs the flow that `watch` makes from time to time. If that returns
-    False, it throws NodeUnresponsive.
+    False, it throws NodeUnresponsive. For that it sets `request.watch`: no other flow may use this request.
     """
 
     node: Node

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 import time
 from collections.abc import Callable
 from concurrent import futures
@@ -16,6 +17,9 @@ from pyrqlite._transport import TransportOptions, connect_error, next_probe_dela
 from pyrqlite._transport.io import Address, NodeUnresponsive, NotSent, Request, Watch
 from pyrqlite._transport.lookups import has_name, look_up
 from pyrqlite.node import Node
+
+# Linux gives each socket a number of its own. To ask for it takes a quarter of the time of fstat().
+_SO_COOKIE = 57 if sys.platform == "linux" and os.uname().machine in ("x86_64", "aarch64") else 0
 
 
 def open_connection(options: TransportOptions, node: Node, request: Request) -> HTTPConnection:
@@ -70,8 +74,17 @@ def _connect(
     raise failed
 
 
-def identity_of(sock: socket.socket) -> tuple[int, int] | None:
+def identity_of(sock: socket.socket) -> object:
     """Return what tells the open file at a socket's descriptor from any other; None if it is closed."""
+    if _SO_COOKIE:
+        try:
+            return sock.getsockopt(socket.SOL_SOCKET, _SO_COOKIE, 8)
+        except OSError:  # it is not a socket, or the kernel has no such number
+            return _inode_of(sock)
+    return _inode_of(sock)
+
+
+def _inode_of(sock: socket.socket) -> tuple[int, int] | None:
     try:
         found = os.fstat(sock.fileno())
     except OSError:  # on Windows always: there a socket is not a file
@@ -79,7 +92,7 @@ def identity_of(sock: socket.socket) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-def close_if_own(sock: socket.socket, identity: tuple[int, int] | None) -> None:
+def close_if_own(sock: socket.socket, identity: object) -> None:
     """Close a socket, unless the program has closed its descriptor: by now that may be a file of the program."""
     if identity_of(sock) == identity:
         sock.close()

@@ -14,6 +14,7 @@ import socket
 import ssl
 import time
 import weakref
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -33,7 +34,7 @@ from pyrqlite._transport import (
     keep_alive,
     reason,
 )
-from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
+from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
 from pyrqlite._transport.io import (
     PIECE,
     Address,
@@ -50,7 +51,6 @@ _SENT_AT_ONCE = 1 << 18
 _SMALL = 1 << 13
 _MOST_IDLE = 64  # for each node
 _CANCEL_INTERVAL = 0.01  # seconds
-_refused_early = contextlib.suppress(BrokenPipeError, ConnectionResetError)
 
 
 class _Connection:
@@ -67,11 +67,13 @@ class _Connection:
         self._peer: tuple[object, ...] = ()
         with contextlib.suppress(OSError):  # the node has reset it already
             self._peer = self.sock.getpeername()[:2]
-        self.parser = ResponseParser()
+        self.parser = ResponseParser(node)
         self._timeout: float | None = self.sock.gettimeout()
-        # By `perf_counter`: when the wait began, and the earliest moment for the driver's own time-out.
-        self._began = self._due = 0.0
-        self._host = f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
+        # When the wait began, by `perf_counter`, and after how many seconds the driver's own time-out ends it.
+        self._began = 0.0
+        self._expected: float | None = 0.0
+        self._host = node.netloc
+        self._has_tls = isinstance(self.sock, ssl.SSLSocket)
         self._message = options.message
         self._poll = select.poll() if hasattr(select, "poll") else None
         if self._poll is not None:
@@ -88,36 +90,58 @@ class _Connection:
             time.monotonic() - self.idle_since < MAX_IDLE_SECONDS
             and (addresses is None or any(each[:2] == self._peer for each in addresses))
             and identity_of(self.sock) == self._identity  # a daemon closes all descriptors
-            and not self.is_readable(0.0)
+            and not self.is_readable(0)
         )
 
     def is_readable(self, seconds: float) -> bool:
         """Return whether the node sends something, or closes the connection, within so many seconds."""
-        if isinstance(self.sock, ssl.SSLSocket) and self.sock.pending():
+        if self._has_tls and self.sock.pending():  # type: ignore[attr-defined]
             return True  # data that TLS has already read from the socket
         if self._poll is not None:
-            return bool(self._poll.poll(seconds * 1000))
+            return self._poll.poll(seconds * 1000) != []
         return wait_for_read(self.sock, seconds)
 
-    def send(self, request: Request) -> ParsedResponse:
+    def send(self, request: Request) -> Response:
         """Send a request and return the response; raises OSError or InvalidResponse."""
-        timeout, watch = request.timeout, request.watch
-        pause = timeout if watch is None else min(_transport.PROBE_INTERVAL, timeout or math.inf)
-        self._set_timeout(pause)
-        self._write(request)
+        pause = timeout = request.timeout
+        if request.watch is not None and not (timeout and timeout < _transport.PROBE_INTERVAL):
+            pause = _transport.PROBE_INTERVAL
+        if pause != self._timeout:
+            self.sock.settimeout(pause)
+            self._timeout = pause
+        self._began, self._expected = time.perf_counter(), pause
+        try:
+            if len(request.body or b"") < _SMALL:
+                self.sock.sendall(memoryview(self._message(request, self._host)))
+            else:
+                self._write_in_pieces(request)
+        except (BrokenPipeError, ConnectionResetError):
+            # If a node refuses a request, it answers before it has read all of it. Then the response counts.
+            self._expect_timeout(pause)
         if request.is_cancelled is not None:
             self._expect_timeout(timeout)
             is_ready = partial(_unless_cancelled, self.is_readable, request.is_cancelled)
-            wait_watched(is_ready, 0.0, timeout, watch or (lambda: True))
-        return read_response(partial(self._read, request), self.parser)
+            wait_watched(is_ready, 0.0, timeout, request.watch or (lambda: True))
+            self._expect_timeout(pause)
+        return self._read(request)
 
-    def _read(self, request: Request) -> bytes:
+    def _read(self, request: Request) -> Response:
+        """Feed the parser until it returns the response."""
+        parser = self.parser
+        parser.download = request.download
         while True:
-            self._expect_timeout(self._timeout)
             try:
-                return self.sock.recv(PIECE)
+                piece = self.sock.recv(PIECE)
             except TimeoutError as error:
                 self._wait(self.is_readable, request, error)
+            except ConnectionResetError:
+                if not parser.is_refusal:
+                    raise
+                return parser.end()
+            else:
+                if (response := parser.feed(piece) if piece else parser.end()) is not None:
+                    return response
+            self._expect_timeout(self._timeout)
 
     def _wait(
         self, is_ready: Callable[[float], bool], request: Request, error: TimeoutError
@@ -130,38 +154,23 @@ class _Connection:
         wait_watched(is_ready, waited, request.timeout, request.watch)
 
     def _expect_timeout(self, seconds: float | None) -> None:
-        self._began = time.perf_counter()
-        # Coarse timers may end a wait a little early.
-        self._due = math.inf if seconds is None else self._began + seconds * 0.9 - 0.02
+        self._began, self._expected = time.perf_counter(), seconds
 
     def is_foreign(self, error: BaseException) -> bool:
         """Return whether a TimeoutError has come too early to be the driver's. A signal handler has raised it."""
+        # Coarse timers may end a wait a little early.
+        due = math.inf if self._expected is None else self._began + self._expected * 0.9 - 0.02
         # If the tests of a program have frozen the clock, it tells nothing.
-        return is_timeout(error) and self._began < time.perf_counter() < self._due
+        return is_timeout(error) and self._began < time.perf_counter() < due
 
-    def _write(self, request: Request) -> None:
-        body = request.body or b""
-        head = f"{request.method} {request.target}{self._host}{len(body)}\r\n"
-        data = self._message(head, request)
-        # If a node refuses a request, it answers before it has read all of it. Then the response counts.
-        self._expect_timeout(self._timeout)
-        with _refused_early:
-            if len(data) < _SMALL:
-                self.sock.sendall(data)
-                return
-            unsent = data
-            while unsent:
-                self._expect_timeout(self._timeout)
-                try:
-                    unsent = unsent[self.sock.send(unsent[:_SENT_AT_ONCE]) :]
-                except TimeoutError as error:
-                    self._wait(partial(wait_for_write, self.sock), request, error)
-
-    def _set_timeout(self, seconds: float | None) -> None:
-        """Set the socket's time-out, if it changes."""
-        if seconds != self._timeout:
-            self.sock.settimeout(seconds)
-            self._timeout = seconds
+    def _write_in_pieces(self, request: Request) -> None:
+        unsent = memoryview(self._message(request, self._host))
+        while unsent:
+            try:
+                unsent = unsent[self.sock.send(unsent[:_SENT_AT_ONCE]) :]
+            except TimeoutError as error:
+                self._wait(partial(wait_for_write, self.sock), request, error)
+            self._expect_timeout(self._timeout)
 
     def reset(self) -> None:
         """Close with a reset, so that the kernel does not go on sending the request."""
@@ -192,7 +201,7 @@ class Urllib3Transport:
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
         # The connection that was used last is taken first.
-        self._idle: dict[Node, list[_Connection]] = {}
+        self._idle = defaultdict[Node, list[_Connection]](list)
         self._closed = False
         # A forked process closes its copies. That sends nothing, so the parent can go on.
         with_lock(self, Urllib3Transport._close_idle)
@@ -205,7 +214,6 @@ class Urllib3Transport:
             return Transfer(self._options).send(node, request)
         kept = None if request.has_own_socket else self._take_idle(node, request.addresses)
         connection = kept or self._connect(node, request)
-        connection.parser.download = request.download
         try:
             answer = connection.send(request)
         except (OSError, HTTPError, InvalidResponse, NodeUnresponsive) as error:
@@ -222,20 +230,20 @@ class Urllib3Transport:
         except BaseException:
             connection.reset()
             raise
-        idle = self._idle.setdefault(node, [])
+        idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
         if not (is_needed and is_worth_keeping(answer)):
             connection.close()
         else:
             connection.idle_since = time.monotonic()
             idle.append(connection)
-        return Response(answer.status, answer.headers, answer.body, node)
+        return answer
 
     def _take_idle(
         self, node: Node, addresses: tuple[Address, ...] | None = None
     ) -> _Connection | None:
         """Return an idle connection that the node has not closed, or None."""
-        idle = self._idle.get(node)
+        idle = self._idle[node]
         while idle:
             try:
                 connection = idle.pop()
@@ -256,7 +264,7 @@ class Urllib3Transport:
         return False
 
     def _close_idle(self) -> None:
-        idle, self._idle = self._idle, {}
+        idle, self._idle = self._idle, defaultdict(list)
         for connections in list(idle.values()):
             for connection in connections:
                 connection.close()
@@ -267,15 +275,3 @@ class Urllib3Transport:
     def close(self) -> None:
         self._closed = True
         self._close_idle()
-
-
-def read_response(read: Callable[[], bytes], parser: ResponseParser) -> ParsedResponse:
-    """Feed the parser until it returns the response; raises OSError or InvalidResponse if that is not complete."""
-    try:
-        while piece := read():
-            if (answer := parser.feed(piece)) is not None:
-                return answer
-    except ConnectionResetError:
-        if not parser.is_refusal:
-            raise
-    return parser.end()

@@ -195,7 +195,7 @@ def call_timeout(session: Session, timeout: float | None) -> float | None:
 def send_to(session: Session, at: NodeChoice, request: Request) -> Flow[Response]:
     """Send a request to this node, or to any if `at` is None."""
     if at is None:
-        return (yield from send_request(session.cluster, request))
+        return (yield from send_request(session.cluster, request._replace()))
     return (yield from send_to_node(session, _node(session, at), request))
 
 

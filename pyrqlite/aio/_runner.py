@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 from pyrqlite._forks import fork_barrier
@@ -36,7 +37,9 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
             answer: Response | list[SendResult] | None = None
             try:
                 if isinstance(step, Send):
-                    request = _watched(step, send)
+                    request = step.request
+                    if step.watch is not None:
+                        request.watch = partial(_watch, step.watch, send)
                     if request.part is None:
                         answer = await send(step.node, request)
                     else:
@@ -71,10 +74,8 @@ async def _sleep(step: Sleep) -> None:
         woken.cancel()  # else a late wakeup would call a loop that may be closed
 
 
-def _watched(step: Send, send: AsyncSender) -> Request:
-    """Return the request of a step, with a `watch` that runs the step's flow."""
-    _, request, watch = step
-    return request if watch is None else Request(*request[:-1], watch=lambda: run(watch(), send))
+async def _watch(watch: Callable[[], Flow[bool]], send: AsyncSender) -> bool:
+    return await run(watch(), send)
 
 
 async def _send_all(step: SendAll, send: AsyncSender) -> list[SendResult]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
+from logging import INFO
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
@@ -24,6 +25,7 @@ from pyrqlite._engine.control import (
 from pyrqlite._engine.moves import release_own_locks
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier
+from pyrqlite._logs import calls, left_records, logger
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.io import Flow
@@ -33,6 +35,7 @@ from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor
 from pyrqlite.connection import policy_of
 from pyrqlite.errors import Error, ProgrammingError
+from pyrqlite.events import listeners
 from pyrqlite.options import Options, takes_options
 from pyrqlite.row import R, RowFactory
 
@@ -83,9 +86,9 @@ class AsyncConnection(BaseConnection[R]):
     def __init__(self, options: Options[R]) -> None:
         # The loop that has used it last, and the one that has opened it, whose transport it holds.
         self.loop = self._first_loop = asyncio.get_running_loop()
-        # The statements that are running, and whether the only one is part of a transaction.
-        self._running = 0
-        self._alone = False
+        # The flows that are running, and those of them that are part of a transaction.
+        self._running: set[Flow[Any]] = set()
+        self._alone: set[Flow[Any]] = set()
         super().__init__(options)
 
     def _acquire(self) -> Database:
@@ -101,42 +104,48 @@ class AsyncConnection(BaseConnection[R]):
     def _is_usable(self) -> bool:
         return not self.loop.is_closed()
 
-    async def run(self, flow: Flow[T]) -> T:
+    async def run(self, flow: Flow[T], is_logged: bool = False) -> T:
         """Run one of the driver's flows.
 
         :meta private:
         """
-        with self._logged():
-            return await self._run_alone(flow)
-
-    async def _run_alone(self, flow: Flow[T]) -> T:
-        flow = self._with_recovery(self.session, flow)
-        alone = not self._mode.autocommit or self._transaction is not None
-        with self._lock:  # the other task may be in another thread
-            if self._alone or (alone and self._running):
+        if (logger.isEnabledFor(INFO) or listeners) and not is_logged:
+            with self._logged():
+                return await self.run(flow, True)
+        session = self._session or self.session
+        flow = self._with_recovery(session, flow)
+        alone = not session.mode.autocommit or session.transaction is not None
+        # The other task may be in another thread. Each enters before it looks, so both cannot miss each other.
+        try:
+            if alone:
+                self._alone.add(flow)
+            self._running.add(flow)
+            if self._alone and len(self._running) > 1:
                 raise ProgrammingError(
                     "another task is using this connection, and a transaction belongs to one task: open a "
                     "connection for each task; they share their sockets"
                 )
-            self._running += 1
-            self._alone = alone
-        try:
-            return await self._run_in_loop(self.session, flow)
+            return await self._run_in_loop(session, flow)
         except Error:
             raise
         except BaseException:
             self._record_interruption()
             raise
         finally:
-            with self._lock:
-                self._running -= 1
-                self._alone = False
+            self._running.discard(flow)
+            if alone:
+                self._alone.discard(flow)
+            if (left_records or self._held_records) and not is_logged:
+                self._pass_on_records()
 
-    async def _run_in_loop(self, session: EngineSession, flow: Flow[T]) -> T:
+    def _run_in_loop(self, session: EngineSession, flow: Flow[T]) -> Awaitable[T]:
         """Run a flow with the sockets of the running loop."""
         self.loop = loop = asyncio.get_running_loop()
         if loop is self._first_loop or self.options.is_embedded:
-            return await run(flow, self._transport.send)
+            return run(flow, self._transport.send)
+        return self._run_borrowed(session, flow)
+
+    async def _run_borrowed(self, session: EngineSession, flow: Flow[T]) -> T:
         with _transports.borrowed(session.cluster) as transport:
             return await run(flow, transport.send)
 
@@ -327,6 +336,9 @@ class AsyncConnection(BaseConnection[R]):
 
 # These are classes, not asynchronous generators: a loop that ends closes all generators at once, and the outer ones
 # first.
+
+
+calls.add(AsyncConnection.run.__code__)
 
 
 class _AsyncTransaction(AbstractAsyncContextManager[None]):

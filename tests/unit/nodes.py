@@ -114,7 +114,7 @@ def _one_cluster(step: SendAll) -> list[SendResult]:
     """If new addresses are asked who they are, all are of one cluster. Nothing comes of other questions."""
     found: list[SendResult] = []
     if any(send.request.is_anonymous for send in step.sends):
-        for node, *_ in step.sends:
+        for node in (send.node for send in step.sends):
             store = {"node_id": node.host, "raft": {"state": "Follower", "term": 1}, "nodes": []}
             found.append(SendResult(node, Response(200, {}, json.dumps(store).encode(), node), 0))
             step.enough(found)

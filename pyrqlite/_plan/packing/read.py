@@ -126,13 +126,7 @@ class PackedRead:
             raise self._error(packed.error)
         version = None if self.columns is None else self.columns.schema_version
         if self.is_by_key:
-            [found], *arrays = packed.values
-            if found != version:
-                raise OldSchema
-            text = ",".join(chain.from_iterable(arrays))
-            if "\ufffd" in text:
-                raise WrongForm(len(described), HEX)
-            return described, unpack_rows([text])
+            return described, self.rows_by_key(packed)
         texts = packed.values[0]
         if version is not None:
             *texts, found = texts
@@ -145,6 +139,21 @@ class PackedRead:
             elif rows.may_have_replacement:
                 raise WrongForm(len(described), HEX)
         return described, rows
+
+    def rows_by_key(self, result: Result) -> Rows:
+        """Return the rows of the form `ByKey`. Raises as `answer` does."""
+        assert self.columns is not None
+        if result.error is not None:
+            raise self._error(result.error)
+        arrays = iter(result.values)
+        if next(arrays)[0] != self.columns.schema_version:
+            raise OldSchema
+        rows = []
+        for [text] in arrays:
+            if "\ufffd" in text:
+                raise WrongForm(len(self.columns.described), HEX)
+            rows.append(unpack_row(text))
+        return rows
 
     def _error(self, text: str) -> Exception:
         if self.columns is not None and "JSON cannot hold BLOB" in text:
@@ -352,6 +361,15 @@ def unpack_rows(texts: Iterable[str], errors: str = "strict") -> Rows:
         )
         for row in rows
     ]
+
+
+def unpack_row(text: str) -> tuple[Any, ...]:
+    """Return one row, as `unpack_rows` does."""
+    row = loads(text)
+    for value in row:
+        if type(value) is list:
+            return tuple([_decode_marked(each, "", "strict") for each in row])
+    return tuple(row)
 
 
 def _decode_marked(value: Any, column: str, errors: str) -> Any:

@@ -6,19 +6,26 @@ import socket
 from contextlib import suppress
 
 import pytest
+from urllib3.connection import HTTPConnection
 
-from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
-from pyrqlite._transport.threads import read_response
+from pyrqlite._transport import TransportOptions
+from pyrqlite._transport.http1 import InvalidResponse
+from pyrqlite._transport.io import Request, RequestKind, Response
+from pyrqlite._transport.threads import _Connection
+from pyrqlite.node import Node
 
 
-def received(*pieces: bytes) -> ParsedResponse:
+def received(*pieces: bytes) -> Response:
     """What is read of a connection on which so much comes before it ends."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         for piece in pieces:
             theirs.sendall(piece)
         theirs.shutdown(socket.SHUT_WR)
-        return read_response(lambda: ours.recv(1 << 16), ResponseParser())
+        opened = HTTPConnection("a")
+        opened.sock = ours
+        connection = _Connection(opened, Node("http", "a", 80), TransportOptions({}))
+        return connection.send(Request("GET", "/", None, RequestKind.READ, None))
 
 
 def test_what_comes_behind_an_answer_ends_the_connection() -> None:

@@ -127,7 +127,7 @@ def test_connection_that_ends_before_it_is_used() -> None:
         listener.accept()[0].close()
         await connection.gone
         with pytest.raises(NotSent):
-            await connection.send(memoryview(b"POST / HTTP/1.1\r\n\r\n"), None, None)
+            await connection.write(post(), TransportOptions({}))
         await transport.close()
 
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -11,15 +11,17 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from pyrqlite._transport.http1 import InvalidResponse, ParsedResponse, ResponseParser
+from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
+from pyrqlite._transport.io import Response
+from pyrqlite.node import EMBEDDED
 
 Read = tuple[int, bytes, str | None] | type[Exception]
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
-def arrived(pieces: Sequence[bytes]) -> ParsedResponse:
+def arrived(pieces: Sequence[bytes]) -> Response:
     """What is made of these pieces, before the connection ends."""
-    arriving = ResponseParser()
+    arriving = ResponseParser(EMBEDDED)
     for piece in pieces:
         answer = arriving.feed(piece)
         if answer is not None:
@@ -132,7 +134,7 @@ def test_chunks(chunks: Sequence[bytes], places: Sequence[int]) -> None:
 
 
 def test_one_parser_reads_all_responses_of_a_connection() -> None:
-    parser = ResponseParser()
+    parser = ResponseParser(EMBEDDED)
     assert parser.feed(b"HTTP/1.1 503 No\r\nX-A: 1\r\nContent-Length: 1\r\n\r\na")
     for _ in range(3000):  # their headers do not add up to the limit
         answer = parser.feed(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
@@ -155,7 +157,7 @@ def test_errors_in_callbacks_keep_their_class(kind: type[BaseException]) -> None
             raise kind
 
     with pytest.raises(kind):
-        Failing().feed(CHUNKED + b"1\r\na")
+        Failing(EMBEDDED).feed(CHUNKED + b"1\r\na")
 
 
 def test_ctrl_c_while_the_caller_handles_an_error() -> None:
@@ -167,7 +169,7 @@ def test_ctrl_c_while_the_caller_handles_an_error() -> None:
         raise LookupError
     except LookupError:
         with pytest.raises(KeyboardInterrupt):
-            Interrupted().feed(CHUNKED + b"1\r\na")
+            Interrupted(EMBEDDED).feed(CHUNKED + b"1\r\na")
 
 
 def test_an_error_that_the_caller_handles_is_not_raised_again() -> None:
@@ -213,7 +215,7 @@ def test_the_same_wherever_it_is_cut(places: Sequence[int]) -> None:
 )
 def test_nonsense_is_noticed_at_once(data: bytes) -> None:
     with pytest.raises(InvalidResponse):
-        ResponseParser().feed(data)
+        ResponseParser(EMBEDDED).feed(data)
 
 
 def test_many_small_pieces_of_a_large_answer() -> None:
@@ -238,7 +240,7 @@ def test_whether_the_connection_can_go_on(head: bytes, reusable: bool) -> None:
 
 
 def test_a_repeated_head_is_parsed_once() -> None:
-    parser, head = ResponseParser(), b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
+    parser, head = ResponseParser(EMBEDDED), b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
     longer = head.replace(b": 2", b": %d" % (len(head) + 2))
     pieces = [head + b"ab", head + b"cd", head + b"e", b"f", longer, head + b"gh", head + b"ijk"]
     responses = [*filter(None, map(parser.feed, pieces))]
