@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import zip_longest
+from itertools import chain, zip_longest
 
 from pyrqlite._database import versions
 from pyrqlite._database.session import CallOptions, Session, send_statements
@@ -16,6 +16,7 @@ from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite._transaction.digest import encode
 from pyrqlite._transport.io import Flow, Sleep
 from pyrqlite.types import Value
 
@@ -30,10 +31,10 @@ _CHARACTERS_AT_ONCE = 1 << 18
 # For a row that no write has asked for yet.
 IN_PASSING = Limits(rows=1, bytes=8192)
 # A statement for several covers stays well within SQLite's limits for placeholders and columns.
-_VALUES_OF_STATEMENT, _VALUES_OF_COVER = 10_000, 100
+_VALUES_OF_STATEMENT, _MOST_COLUMNS = 10_000, 100
 _KEYS = f"{INTERNAL_PREFIX}keys"
 
-# The covers that one statement fetches. They differ only in their values.
+# The covers that one statement fetches, in the order of the values in its result.
 Group = Sequence[Cover]
 
 
@@ -69,39 +70,57 @@ def fetch_items(
     layouts: Layouts, covers: Sequence[Cover], limits: Limits, capabilities: Capabilities
 ) -> tuple[list[Group], list[Item]]:
     """Return the statements that fetch covers, and the covers of each."""
-    groups: list[Group] = [covers] if len(covers) == 1 else _groups(covers)
+    groups: list[Group] = []
     items, is_exact = [], capabilities.has_exact_json_reals
-    for each in groups:
-        table, columns, values, condition, _ = each[0]
-        text = layouts[table].fetch_query(columns, condition, limits, is_exact)
-        items.append(_item(text, values) if len(each) == 1 else _for_each(text, each))
+    for shapes in [[covers]] if len(covers) == 1 else _by_statement(covers):
+        queries = []
+        for each in shapes:
+            table, columns, values, condition, _ = each[0]
+            queries.append(layouts[table].fetch_query(columns, condition, limits, is_exact))
+        if len(shapes[0]) == 1:
+            groups.append(shapes[0])
+            items.append(_item(queries[0], values))
+        else:
+            groups.append([*chain.from_iterable(zip(*shapes, strict=True))])
+            items.append(_for_each(queries, shapes[0]))
     return groups, items
 
 
-def _groups(covers: Iterable[Cover]) -> list[Group]:
-    groups: list[Group] = []
-    latest: dict[tuple[object, ...], list[Cover]] = {}
+def _by_statement(covers: Iterable[Cover]) -> list[list[Sequence[Cover]]]:
+    """Return the covers of each statement, by their shapes. All its shapes have the same values, in the same order.
+
+    So keys travel once, even if several tables refer to them.
+    """
+    shapes: dict[tuple[object, ...], dict[bytes, Cover]] = {}
     for cover in covers:
         table, columns, values, condition, _ = cover
-        group, width = latest.get(shape := (table, columns, condition)), len(values)
-        if group is None or width > _VALUES_OF_COVER or len(group) * width >= _VALUES_OF_STATEMENT:
-            groups.append(group := [])
-            latest[shape] = group
-        group.append(cover)
-    return groups
+        shapes.setdefault((table, columns, condition), {})[encode(values)] = cover
+    alone: list[list[Sequence[Cover]]] = []
+    shared: dict[tuple[bytes, ...], list[Sequence[Cover]]] = {}
+    for by_values in shapes.values():
+        keys = sorted(by_values)
+        width = len(by_values[keys[0]].values)
+        count = _VALUES_OF_STATEMENT // width if 0 < width <= _MOST_COLUMNS else 1
+        for start in range(0, len(keys), count):
+            part = tuple(keys[start : start + count])
+            found = [*map(by_values.__getitem__, part)]
+            if len(part) > 1 and len(shared.setdefault(part, [])) < _MOST_COLUMNS:
+                shared[part].append(found)
+            else:
+                alone.append([found])
+    return [*alone, *shared.values()]
 
 
-def _for_each(query: str, covers: Group) -> Item:
-    """Return the statement that runs a query with the values of each cover, and has a row for each."""
+def _for_each(queries: Iterable[str], covers: Sequence[Cover]) -> Item:
+    """Return the statement with a row for the values of each cover, and a column for each query."""
     width = len(covers[0].values)
     bound = bind_stored([value for cover in covers for value in cover.values])
     marks = ["?"] * len(bound.values)
     for number, template in bound.templates.items():
         marks[number - 1] = template.format("?")
     rows = "),(".join(",".join(marks[at : at + width]) for at in range(0, len(marks), width))
-    return item(
-        f"SELECT ({_correlated(query)}) AS r FROM (VALUES ({rows})) AS {_KEYS}", bound.values
-    )
+    columns = ", ".join(f"({_correlated(query)}) AS r" for query in queries)
+    return item(f"SELECT {columns} FROM (VALUES ({rows})) AS {_KEYS}", bound.values)
 
 
 @lru_cache(64)
@@ -200,7 +219,7 @@ def ask_follower(
 
 def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
     """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
-    return _rows(_text(cover, result, result.values[0] if result.values else None))
+    return _rows(_text(cover, result, result.values[0][0] if result.values else None))
 
 
 def unpack_covers(
@@ -210,10 +229,10 @@ def unpack_covers(
     found: dict[Cover, list[Row] | str] = {}
     work = 0
     for covers, result in zip(groups, results, strict=False):
-        for cover, row in zip_longest(covers, result.values):
+        for cover, value in zip_longest(covers, chain.from_iterable(result.values)):
             rows: list[Row] = []
             try:
-                text = _text(cover, result, row)
+                text = _text(cover, result, value)
                 for part in (text,) if len(text) < _CHARACTERS_AT_ONCE else _parts(text):
                     rows += _rows(part)
                     if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
@@ -240,11 +259,11 @@ def _parts(text: str) -> Iterator[str]:
     yield text[start:]
 
 
-def _text(cover: Cover, result: Result, row: Row | None) -> str:
-    """Return the packed rows of a cover, given its row of a result if it has one."""
+def _text(cover: Cover, result: Result, text: Value) -> str:
+    """Return the packed rows of a cover, given its value in a result; that is None if it has no row."""
     if result.error is not None:
         raise NeedsServer(f"the rows of {cover.table} cannot be fetched: {result.error}")
-    if row is None or (text := row[0]) is None:
+    if text is None:
         return ""
     if type(text) is not str:
         raise NeedsServer(f"it uses too many rows of {cover.table}, or too large ones")

@@ -10,13 +10,15 @@ from pyrqlite import _clock
 from pyrqlite._database import versions
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._transaction.steps import Step
+from pyrqlite._transaction.steps import CoverStep, Step
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
 # The server then scans all buckets of each.
 _MOST_LISTED = 64
 # With more regions a commit would take longer than an occasional refusal.
 _MOST_ASSERTED = 5_000
+# If the covers of a table have more regions, a write to it would probably meet one anyway.
+_MOST_OF_TABLE = 512
 
 
 class Reliance(enum.IntEnum):
@@ -157,9 +159,22 @@ class ReadSet:
     def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
         """Return the regions that the commit asserts, each with the time of which it must not be newer."""
         regions = self._shown
+        if len(regions) > _MOST_OF_TABLE and not is_exact:
+            regions = self._with_whole_tables(regions)
         if len(regions) > _MOST_ASSERTED and not is_exact:
             regions = {ANYTHING, EVERYTHING}
         return dict.fromkeys(regions, self.time or 0) | self.in_file
+
+    def _with_whole_tables(self, regions: set[Region]) -> set[Region]:
+        """Return the regions with a whole table in place of the many that its covers have."""
+        of_tables: dict[str, set[Region]] = {}
+        for step in self.steps(Reliance.SHOWN):
+            if type(step) is CoverStep:
+                of_tables.setdefault(step.cover.table, set()).update(step.regions)
+        for table, found in of_tables.items():
+            if len(found) > _MOST_OF_TABLE:
+                regions = regions - found | {Region.whole_table(table)}
+        return regions
 
     # Doubts
 

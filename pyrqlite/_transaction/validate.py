@@ -103,7 +103,7 @@ def _parts(steps: Iterable[Step], replays: bool) -> Iterator[list[Step]]:
         if type(step) is not CoverStep and (replays or step.follows_writes or step.is_local):
             others.append(step)
             continue
-        cost = step.size * _WEIGHT_OF_COVER if step.is_local else step.size + _BYTES_OF_TEXT
+        cost = step.size * (_WEIGHT_OF_COVER if step.is_local else 1) + _BYTES_OF_TEXT
         if part and size + cost > _BYTES_OF_REQUEST:
             yield part
             part, size = [], 0
