@@ -16,7 +16,15 @@ from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Column, Schema, Table, View, schema_from_rows
+from pyrqlite._sql.schema import (
+    SCHEMA_QUERIES,
+    Column,
+    Schema,
+    Table,
+    View,
+    objects_in,
+    schema_from_rows,
+)
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 
@@ -130,7 +138,7 @@ def schema_from_results(results: Sequence[Result], previous: Schema | None) -> S
 def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema) -> Flow[Schema]:
     """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
     [definitions] = (yield from send(SCHEMA_QUERIES[:1])).results
-    if definitions.check().values[0][0] == known.answers[0]:
+    if objects_in(definitions.check().values[0][0]) == known.objects:
         return known
     return schema_from_results((yield from send(SCHEMA_QUERIES)).results, known)
 

@@ -14,12 +14,13 @@ from weakref import WeakKeyDictionary
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.cascades import consequences, fired_by, own_changes
 from pyrqlite._plan.clauses import names_in
-from pyrqlite._plan.schema_copy import copy_schema
+from pyrqlite._plan.partial_copy import PartialCopy
+from pyrqlite._plan.schema_copy import empty_copy
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.pragma import CHECKING_TABLES
 from pyrqlite._sql.schema import Schema, Trigger, View, reachable
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, parse
 
 
 class Reach(NamedTuple):
@@ -81,17 +82,12 @@ class Footprints:
         self._found = WeakKeyDictionary[Statement, Footprint | None]()
         self._enforces_foreign_keys = schema.enforces_foreign_keys
         self._tracked = schema.tracked
-        self._copy = copy_schema(schema)
+        self._copy = empty_copy("UTF-8")
+        self._parts = PartialCopy(schema, self._copy)
         # The server may have them off. Then the footprint is too large, never too small.
         self._copy.connection.pragma("recursive_triggers", True)
         self._actions: list[_Action] = []
         self._copy.connection.authorizer = _recorder(self._actions)
-        # A write to one of these tables may reach an object that the copy lacks, and others through it.
-        self._opaque = {fold(each.table) for each in self._copy.missing}
-        for each in self._copy.missing:
-            table = schema.table(each.name)
-            if table is not None and table.kind == "table" and schema.enforces_foreign_keys:
-                self._opaque |= names_in(table.definition)  # its parents are among them
 
     def find(self, statement: Statement) -> Footprint | None:
         """Return the footprint of a statement; None if this SQLite cannot tell it."""
@@ -101,7 +97,7 @@ class Footprints:
             return self._found[statement]
 
     def _find(self, statement: Statement) -> Footprint | None:
-        if (actions := self._compile(statement.text)) is None:
+        if (actions := self._compile(statement)) is None:
             return None
         found = self._reach(actions)
         writes = [each for each in actions if each.is_write]
@@ -144,7 +140,7 @@ class Footprints:
             return found
         try:
             self._copy.connection.pragma("recursive_triggers", False)
-            actions = self._compile(statement.text)
+            actions = self._compile(statement)
         finally:
             self._copy.connection.pragma("recursive_triggers", True)
         return found if actions is None else self._reach(actions)
@@ -152,7 +148,7 @@ class Footprints:
     def read_columns(self, statement: Statement) -> set[tuple[str, str]] | None:
         """Return the tables and columns that a statement reads, without its triggers."""
         with self._lock:
-            actions = self._compile(statement.text)
+            actions = self._compile(statement)
         if actions is None:
             return None
         triggers = {each.name for on in self._triggers.values() for each in on}
@@ -161,12 +157,13 @@ class Footprints:
 
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
         """Return the tables that a statement writes more often with foreign keys than without."""
+        statement = parse(text)
         with self._lock:
             try:
                 self._copy.connection.pragma("foreign_keys", True)
-                enforced = self._compile(text)
+                enforced = self._compile(statement)
                 self._copy.connection.pragma("foreign_keys", False)
-                ignored = self._compile(text)
+                ignored = self._compile(statement)
             finally:
                 self._copy.connection.pragma("foreign_keys", self._enforces_foreign_keys)
         if enforced is None or ignored is None:
@@ -198,17 +195,33 @@ class Footprints:
         key = None if table is None else table.rowid_column
         return key is not None and write.column in ("rowid", fold(key.name))
 
-    def _compile(self, text: str) -> list[_Action] | None:
+    def _compile(self, statement: Statement) -> list[_Action] | None:
         """Return all actions of a statement; None if they are not known."""
-        self._actions.clear()
-        stand_ins = self._copy.stand_ins
-        if not self._copy.accepts(f"EXPLAIN {text}"):
-            return None
-        if self._copy.stand_ins != stand_ins:  # the attempts without them have left actions too
-            return self._compile(text)
-        if any(each.is_write and each.table in self._opaque for each in self._actions):
-            return None
-        return [*self._actions]
+        copy, parts = self._copy, self._parts
+        if statement.kind is StatementKind.DEFINITION:
+            parts.allow_ddl(statement.tree)
+        else:
+            parts.allow_reads(names_in(statement.tree))
+        while True:
+            self._actions.clear()
+            stand_ins = copy.stand_ins
+            is_compiled = copy.accepts(f"EXPLAIN {statement.text}")
+            # SQLite reports a write before it misses a table of its triggers.
+            written = {each.table for each in self._actions if each.is_write}
+            if not written <= parts.writable:
+                parts.allow_writes(written)
+            elif copy.stand_ins == stand_ins:  # else the attempts without them have left actions
+                return [*self._actions] if is_compiled and not self._is_opaque(written) else None
+
+    def _is_opaque(self, written: set[str]) -> bool:
+        """Return whether a write to these tables may reach an object that the copy lacks, and others through it."""
+        for each in self._copy.missing:
+            names, table = {fold(each.table)}, self._tables.get(fold(each.name))
+            if table is not None and table.kind == "table" and self._enforces_foreign_keys:
+                names |= names_in(table.definition)  # its parents are among them
+            if not written.isdisjoint(names):
+                return True
+        return False
 
     def _sources(self, name: str) -> Iterable[str]:
         """Return the tables that a table depends on without an action that SQLite reports."""

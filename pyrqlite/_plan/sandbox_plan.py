@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.alike import check_alike, check_parent_keys, check_upsert
 from pyrqlite._plan.cascades import writes_of
 from pyrqlite._plan.clauses import (
@@ -61,6 +62,12 @@ class SandboxPlan:
     # Its count of all changes is the server's, and is validated.
     counts_all: bool = False
     changed: Scan | None = None  # the rows of an UPDATE or DELETE
+
+    @cached_property
+    def uses(self) -> frozenset[tuple[str, bool]]:
+        """The tables that the sandbox needs for it, each with whether it is written."""
+        read = ((scan.layout.name, False) for scan in self.scans)
+        return frozenset([*read, *((layout.name, True) for layout in self.written)])
 
     @property
     def has_links(self) -> bool:

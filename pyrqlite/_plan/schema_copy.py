@@ -5,12 +5,13 @@ That is apsw's: the standard library's is as old as the system. It is large, so 
 
 from __future__ import annotations
 
-import json
 import re
-from typing import TYPE_CHECKING, NamedTuple, NoReturn
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NoReturn
 
+from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._sql.identifiers import fold, quote_text
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject
 
 if TYPE_CHECKING:
     import apsw
@@ -18,17 +19,8 @@ if TYPE_CHECKING:
 _MISSING = re.compile(r"no such (function|collation sequence): (.+)")
 
 
-class SchemaObject(NamedTuple):
-    """A row of sqlite_schema."""
-
-    kind: str  # table, index, view, trigger
-    name: str
-    table: str  # to which it belongs; for a table or view its own name
-    sql: str | None
-
-
 class SchemaCopy:
-    """A private database. `copy_schema` makes it."""
+    """A private database. `empty_copy` makes it."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self.connection = connection
@@ -37,8 +29,20 @@ class SchemaCopy:
 
     @property
     def is_complete(self) -> bool:
-        """Whether it has all objects of the schema, and all functions and collations that they use."""
+        """Whether it has all objects that were added, and all functions and collations that they use."""
         return not self.missing and not self._stand_ins
+
+    def add(self, objects: Iterable[SchemaObject], schema: Schema) -> None:
+        """Make these objects of a schema, except for the triggers of tracked tables."""
+        for each in objects:
+            if each.sql is None or not _is_defined_by_user(each, schema):
+                continue
+            try:
+                is_made = self.accepts(each.sql)
+            except NeedsServer:  # it has called a function that a sandbox refuses
+                is_made = False
+            if not is_made and each not in self.missing:
+                self.missing.append(each)
 
     def accepts(self, sql: str) -> bool:
         """Run DDL or EXPLAIN, and return whether this SQLite understands it.
@@ -105,20 +109,12 @@ def empty_copy(
     return SchemaCopy(connection)
 
 
-def copy_schema(
-    schema: Schema, encoding: str = "UTF-8", cached_statements: int = 0, *, is_in_file: bool = False
-) -> SchemaCopy:
-    """Return a database with the schema's objects and no rows. It lacks the triggers of tracked tables."""
-    copy = empty_copy(encoding, cached_statements, is_in_file=is_in_file)
+def copy_schema(schema: Schema, encoding: str = "UTF-8") -> SchemaCopy:
+    """Return a database with all objects of the schema, and no rows."""
+    copy = empty_copy(encoding)
     copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
-    objects = [SchemaObject(*row) for row in json.loads(schema.answers[0])]
-    for each in sorted(objects, key=lambda each: each.kind != "table"):
-        if (
-            each.sql is not None
-            and _is_defined_by_user(each, schema)
-            and not copy.accepts(each.sql)
-        ):
-            copy.missing.append(each)
+    objects = (each for own in schema.objects.values() for each in own)
+    copy.add(sorted(objects, key=lambda each: (each.kind != "table", each.place)), schema)
     return copy
 
 

@@ -1,4 +1,4 @@
-"""Keep sandboxes between transactions: to copy a large schema takes longer than most of them."""
+"""Keep sandboxes between transactions: to make their tables and hooks takes longer than most of them."""
 
 from __future__ import annotations
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import weakref
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -16,15 +17,16 @@ import apsw
 
 from pyrqlite._plan import alike
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, SandboxLost, layouts_of
+from pyrqlite._plan.partial_copy import PLACEHOLDER, PartialCopy
 from pyrqlite._plan.sandbox_plan import SandboxPlan, Shows
-from pyrqlite._plan.schema_copy import copy_schema
+from pyrqlite._plan.schema_copy import empty_copy
 from pyrqlite._sandbox import hooks
 from pyrqlite._sandbox.attempt import Attempt, ClockReadings
 from pyrqlite._sandbox.ddl import Effect, run_ddl
 from pyrqlite._sandbox.loaded_covers import Checkpoint, LoadedCovers, Stale
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import Statement
 
 # A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
@@ -41,14 +43,16 @@ class _Definitions:
         self.hooks = hooks.Hooks(schema, self.layouts.__getitem__)
         # The tables that are prepared for writes, in order, with the DDL for it.
         self.hooked: dict[str, list[str]] = {}
+        self.ready: set[tuple[str, bool]] = set()  # as `SandboxPlan.uses`
         # Before each statement. After DDL, one from apsw's cache would describe its old columns.
         self.prefix = f"/* {next(_numbers)} */"
 
 
 class _SandboxSavepoint(NamedTuple):
-    """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, and the hooks."""
+    """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, new tables and hooks."""
 
     covers: Checkpoint
+    made: int
     hooked: int
     definitions: _Definitions
     lost: str
@@ -59,14 +63,15 @@ class TransactionSandbox:
 
     def __init__(self, schema: Schema, encoding: str, *, is_in_file: bool = False) -> None:
         self.is_in_file = is_in_file
-        copy = copy_schema(schema, encoding, cached_statements=200, is_in_file=is_in_file)
+        copy = empty_copy(encoding, cached_statements=200, is_in_file=is_in_file)
+        self._parts = PartialCopy(schema, copy)
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
         self._attempt: Attempt | None = None
-        self._lasting_hooks = 0  # so many tables were prepared outside of a transaction
+        # So many tables were made, and prepared for writes, outside of a transaction.
+        self._lasting_tables = self._lasting_hooks = 0
         self._lost = ""  # why it does not have the schema of the transaction
-        self._is_complete = copy.is_complete
-        self._incomplete = dict.fromkeys(fold(each.table) for each in copy.missing)
+        self._incomplete: Stale = {}  # the tables of which this SQLite cannot read a definition
         self._savepoints: list[_SandboxSavepoint] = []
         self._define_functions()
         self.reset()
@@ -100,13 +105,14 @@ class TransactionSandbox:
         )
 
     def reset(self) -> None:
-        """Forget all rows. The hooks stay for the next transaction."""
+        """Forget all rows. The tables and their hooks stay for the next transaction."""
         if self._sqlite.in_transaction:
             self._sqlite.execute("ROLLBACK")
         self._definitions, self._lost = self._committed, ""
-        for statements in [*self._definitions.hooked.values()][self._lasting_hooks :]:
-            self._sqlite.execute(";".join(statements))
-        self._lasting_hooks = len(self._definitions.hooked)
+        counts = len(self._parts.made), len(self._definitions.hooked)
+        if counts != (self._lasting_tables, self._lasting_hooks):
+            self._make_again(self._lasting_tables, self._lasting_hooks)
+            self._lasting_tables, self._lasting_hooks = counts
         self._sandbox.loaded, self._savepoints = {}, []
         self._covers = LoadedCovers(self._sandbox, self._committed.schema, self._incomplete)
         self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
@@ -116,12 +122,37 @@ class TransactionSandbox:
         """Turn foreign keys on or off until the next `reset`."""
         self._sandbox.enforce_foreign_keys(is_on)
 
+    # Tables are made when they are needed
+
+    def _prepare(self, plan: SandboxPlan) -> None:
+        """Make the tables of a statement, and the hooks of those that it writes. Raises NeedsServer."""
+        self._parts.allow_reads(name for name, _ in plan.uses)
+        self._parts.allow_writes(layout.name for layout in plan.written)
+        self._mark_incomplete()
+        for layout in plan.written:
+            if layout.name not in self._definitions.hooked:
+                self._add_hooks(layout)
+        self._definitions.ready |= plan.uses
+
+    def _mark_incomplete(self) -> None:
+        if missing := self._sandbox.copy.missing:
+            self._incomplete = dict.fromkeys(fold(each.table) for each in missing)
+            self.mark_stale(self._incomplete)
+
+    def _make_again(self, made: int, hooked: int) -> None:
+        """Make again what a rollback has removed: all but so many tables, and the hooks of all but so many."""
+        self._parts.make_again(made)
+        for statements in [*self._definitions.hooked.values()][hooked:]:
+            self._sqlite.execute(";".join(statements))
+
     # DDL
 
     def define(self, statement: Statement, *, is_accepted: bool) -> Effect:
         """Run DDL. Raises NeedsServer unless it `is_accepted`: part of the transaction, whatever happens here."""
         try:
-            if self._lost or not self._is_complete:
+            self._parts.allow_ddl(statement.tree)
+            self._mark_incomplete()
+            if self._lost or not self._sandbox.copy.is_complete:
                 raise NeedsServer(self._lost or "the client's SQLite cannot read all of the schema")
             self._use(self._definitions.schema)
             effect = run_ddl(self._sqlite, statement, self.whole_tables, is_accepted=is_accepted)
@@ -138,15 +169,23 @@ class TransactionSandbox:
         """The tables that the transaction has made, and all of whose writes have run here."""
         return self._covers.made.difference(self._covers.stale)
 
-    def describe(self) -> list[str]:
-        """Return the answers to SCHEMA_QUERIES. Raises NeedsServer."""
+    def describe(self) -> Schema:
+        """Return the schema after the DDL so far. Raises NeedsServer."""
         if self._lost:
             raise NeedsServer(self._lost)
+        if self._incomplete:
+            raise NeedsServer("the client's SQLite cannot read all of the schema")
         self._use(self._definitions.schema)
         try:
-            return [self._sqlite.execute(query).get for query in SCHEMA_QUERIES]
+            answers = [self._sqlite.execute(query).get for query in SCHEMA_QUERIES]
         except apsw.Error as error:
             raise NeedsServer(str(error)) from None
+        base = self._committed.schema
+        kept = (name for name in base.objects if name not in self._parts.made)
+        found = schema_from_rows(answers, base, kept)
+        views = {name: each for name, each in found.views.items() if name != PLACEHOLDER}
+        objects = {name: each for name, each in found.objects.items() if name != PLACEHOLDER}
+        return replace(found, views=views, objects=objects, tracked=base.tracked)
 
     def _use(self, schema: Schema) -> None:
         """Remove all hooks. The next ones are for this schema."""
@@ -165,9 +204,8 @@ class TransactionSandbox:
             raise NeedsServer(self._lost)
         if plan.schema is not self._definitions.schema:
             self._use(plan.schema)
-        for layout in plan.written:
-            if layout.name not in self._definitions.hooked:
-                self._add_hooks(layout)
+        if not plan.uses <= self._definitions.ready:
+            self._prepare(plan)
         attempt = Attempt(plan, reserved, readings)
         for values in rows if plan.scans else ():
             self._covers.look(attempt, plan.scans, values, attempt.read)
@@ -327,6 +365,9 @@ class TransactionSandbox:
 
         Raises SandboxLost if they do not fit those that are here.
         """
+        if cover.table not in self._parts.readable:
+            self._parts.allow_reads([cover.table])
+            self._mark_incomplete()
         return self._covers.load(cover, rows, self._definitions.schema.tables.get(cover.table))
 
     def mark_stale(self, tables: Stale) -> None:
@@ -338,9 +379,11 @@ class TransactionSandbox:
     def savepoint(self) -> None:
         """Set a savepoint."""
         self._sqlite.execute(f"SAVEPOINT s{len(self._savepoints)}")
-        hooked = len(self._definitions.hooked)
+        made, hooked = len(self._parts.made), len(self._definitions.hooked)
         self._savepoints.append(
-            _SandboxSavepoint(self._covers.checkpoint(), hooked, self._definitions, self._lost)
+            _SandboxSavepoint(
+                self._covers.checkpoint(), made, hooked, self._definitions, self._lost
+            )
         )
 
     def release(self, depth: int) -> None:
@@ -352,10 +395,10 @@ class TransactionSandbox:
         """Undo all after a savepoint, which stays."""
         self._sqlite.execute(f"ROLLBACK TO s{depth}")
         del self._savepoints[depth + 1 :]
-        covers, hooked, self._definitions, self._lost = self._savepoints[depth]
+        covers, made, hooked, self._definitions, self._lost = self._savepoints[depth]
         self._covers.restore(covers)
-        for statements in [*self._definitions.hooked.values()][hooked:]:
-            self._sqlite.execute(";".join(statements))
+        self._make_again(made, hooked)
+        self._mark_incomplete()
 
 
 def _call(sqlite: apsw.Connection, function: str, arguments: Row) -> Any:

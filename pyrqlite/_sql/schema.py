@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import pairwise
+from itertools import pairwise, starmap
 from operator import call
 from typing import Any, TypeVar
 
@@ -30,7 +31,7 @@ SIZE_OF_TABLES = (
 # One JSON text each. The first has to stay the first: it makes a connection with an old schema load the new one.
 # The pragmas leave out virtual tables and views, because a broken one would fail them all.
 SCHEMA_QUERIES: tuple[str, ...] = (
-    "SELECT json_group_array(json_array(type, name, tbl_name, sql)) FROM main.sqlite_schema",
+    "SELECT json_group_array(json_array(type, name, tbl_name, sql, rowid)) FROM main.sqlite_schema",
     f"SELECT json_array(schema_version, foreign_keys, ({SIZE_OF_TABLES}))"
     " FROM pragma_schema_version, pragma_foreign_keys",
     "SELECT json_group_array(json_array(name, type, wr, strict, char(228) = char(196) COLLATE NOCASE))"
@@ -74,6 +75,20 @@ def reachable(start: Iterable[T], neighbours: Callable[[T], Iterable[T]]) -> lis
 
 def _names_in(node: tree.Node) -> frozenset[str]:
     return frozenset(name.folded for name in node.walk(tree.Name))
+
+
+@dataclass(frozen=True, slots=True)
+class SchemaObject:
+    """A row of sqlite_schema."""
+
+    kind: str  # table, index, view, trigger
+    name: str
+    table: str  # to which it belongs; for a table or view its own name
+    sql: str | None
+    place: int = field(compare=False)  # its rowid, which nodes may count differently
+
+
+Objects = Mapping[str, Sequence[SchemaObject]]  # by the folded name of their table or view
 
 
 @dataclass(frozen=True)
@@ -242,6 +257,16 @@ class Table:
         return parse_definition(self.sql, tree.CreateTable)
 
     @cached_property
+    def lower_sql(self) -> str:
+        """`sql`, folded. A search in it saves the parsing of most tables."""
+        return fold(self.sql)
+
+    @cached_property
+    def key_clauses(self) -> Sequence[tree.ForeignKey]:
+        """The trees of its REFERENCES clauses."""
+        return [*self.definition.walk(tree.ForeignKey)] if "references" in self.lower_sql else ()
+
+    @cached_property
     def _columns(self) -> Mapping[str, Column]:
         return {fold(column.name): column for column in self.columns}
 
@@ -263,6 +288,8 @@ class Table:
     @cached_property
     def autoincrement(self) -> bool:
         """Whether its keys are never used again."""
+        if "autoincrement" not in self.lower_sql:
+            return False
         keys = self.definition.walk(tree.PrimaryKey)
         return any(key.is_autoincrement for key in keys) or self._may_hide("autoincrement")
 
@@ -284,6 +311,8 @@ class Table:
     @cached_property
     def foreign_keys(self) -> list[ForeignKey]:
         """Its REFERENCES clauses. If the grammar does not know the definition, each has all its columns."""
+        if "references" not in self.lower_sql:
+            return []
         if isinstance(self.definition, tree.Unknown):
             return [
                 ForeignKey(tuple(self._columns), parent.folded, is_deferred=False)
@@ -300,7 +329,7 @@ class Table:
                 on_delete=key.on_delete,
                 on_update=key.on_update,
             )
-            for key in self.definition.walk(tree.ForeignKey)
+            for key in self.key_clauses
         ]
 
     @cached_property
@@ -416,9 +445,8 @@ class Schema:
     `tracked` are the tables whose triggers note the writes of other programs, with the SQL of these by their
     names. They are not among `triggers`.
 
-    `version` is SQLite's schema cookie, which nodes may count differently; `answers` are the texts from
-    which all this was read. Schemas are equal only if they are the same object, so that they can
-    be keys of caches.
+    `version` is SQLite's schema cookie, which nodes may count differently. Schemas are equal only if they are
+    the same object, so that they can be keys of caches.
     """
 
     version: int
@@ -427,7 +455,7 @@ class Schema:
     views: Mapping[str, View]
     triggers: Mapping[str, Sequence[Trigger]]
     tracked: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    answers: tuple[str, ...] = field(default=(), repr=False)
+    objects: Objects = field(default_factory=dict, repr=False)
     size_of_tables: int = 0  # the result of SIZE_OF_TABLES
     # Views and virtual tables with their columns, once the server has told these; None if broken.
     described: dict[View | Table, Table | None] = field(default_factory=dict, repr=False)
@@ -450,19 +478,18 @@ class Schema:
         return self.views.get(fold(name))
 
     @cached_property
-    def _texts(self) -> Mapping[str, Sequence[str]]:
-        found: dict[str, list[str]] = {}
-        for _, name, table, sql in json.loads(self.answers[0]):
-            if sql is not None:
-                is_own = name.startswith(INTERNAL_PREFIX)
-                found.setdefault(fold(table), []).append(name if is_own else sql)
-        return {table: sorted(texts) for table, texts in found.items()}
+    def _texts(self) -> dict[str, Sequence[str]]:
+        return {}
 
     @cached_property
-    def user_objects(self) -> Mapping[str, Sequence[str]]:
-        """`texts_of` for all tables and views but those of SQLite and of the driver."""
-        own = (INTERNAL_PREFIX, "sqlite_")
-        return {name: texts for name, texts in self._texts.items() if not name.startswith(own)}
+    def user_objects(self) -> Objects:
+        """`objects` without the tables of SQLite and of the driver."""
+        return of_user(self.objects)
+
+    @cached_property
+    def owners(self) -> Mapping[str, str]:
+        """The table or view of each index and trigger. Names are folded."""
+        return {fold(each.name): name for name, own in self.objects.items() for each in own[1:]}
 
     def has_same_objects(self, other: Schema | None) -> bool:
         """Return whether another schema differs at most in the tables of SQLite and of the driver."""
@@ -470,6 +497,12 @@ class Schema:
 
     def texts_of(self, name: str) -> Sequence[str]:
         """Return the SQL of a table or view (folded), its indexes and triggers; of the driver's own, the names."""
+        if name not in self._texts and name in self.objects:
+            self._texts[name] = sorted(
+                each.name if each.name.startswith(INTERNAL_PREFIX) else each.sql
+                for each in self.objects[name]
+                if each.sql is not None
+            )
         return self._texts.get(name, ())
 
     @cached_property
@@ -490,9 +523,18 @@ class Schema:
         """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""
         found: dict[str, list[tuple[str, tree.ForeignKey]]] = {}
         for name, table in self.tables.items():
-            for key in table.definition.walk(tree.ForeignKey):
+            for key in table.key_clauses:
                 found.setdefault(key.parent.folded, []).append((name, key))
         return found
+
+    def children_of(self, parent: str) -> list[str]:
+        """Return the tables that have a foreign key to this one. Names are folded."""
+        word = max(re.split("[\"'`]", parent), key=len)  # this part is the same in all quotes
+        return [
+            name
+            for name, table in self.tables.items()
+            if word in table.lower_sql and any(key.parent == parent for key in table.foreign_keys)
+        ]
 
     def triggers_on(self, name: str) -> Sequence[Trigger]:
         """Return the triggers on a table or view."""
@@ -506,45 +548,80 @@ def written_table(statement: Statement, schema: Schema | None) -> Table | None:
     return schema.tables.get(statement.tree.target.name.folded)
 
 
-def schema_from_rows(answers: Sequence[str], previous: Schema | None = None) -> Schema:
+def of_user(objects: Objects) -> Objects:
+    """Return the objects of all tables and views but those of SQLite and of the driver."""
+    own = (INTERNAL_PREFIX, "sqlite_")
+    return {name: each for name, each in objects.items() if not name.startswith(own)}
+
+
+def objects_in(answer: str) -> dict[str, Sequence[SchemaObject]]:
+    """Return the objects in an answer to the first of SCHEMA_QUERIES. A table or view comes before what it has."""
+    found: dict[str, list[SchemaObject]] = {}
+    for each in sorted(starmap(SchemaObject, json.loads(answer)), key=_order):
+        found.setdefault(fold(each.table), []).append(each)
+    return {**found}
+
+
+def _order(found: SchemaObject) -> tuple[int, int]:
+    """Sort as VACUUM does, so that all nodes agree."""
+    return {"table": 0, "view": 0, "index": 1}.get(found.kind, 2), found.place
+
+
+def schema_from_rows(
+    answers: Sequence[str], previous: Schema | None = None, kept: Iterable[str] = ()
+) -> Schema:
     """Return the schema that the answers to SCHEMA_QUERIES describe, one text for each.
 
-    If they are the same as for `previous`, return that object.
+    The answers may leave out the tables and views that are `kept` from the `previous` schema. All that has not
+    changed is shared with that, so it is not parsed again. If nothing has changed, return that object.
     """
-    if previous is not None and previous.answers == tuple(answers):
-        return previous
-    objects, [version, enforces, size], listed, columns, indexes = map(json.loads, answers)
-    triggers: dict[str, list[Trigger]] = {}
-    views: dict[str, View] = {}
-    texts: dict[str, str] = {}
-    tracked: dict[str, dict[str, str]] = {}
-    for kind, name, table, sql in objects:
-        if kind == "trigger" and name.startswith(INTERNAL_PREFIX):
-            tracked.setdefault(fold(table), {})[name] = sql
-        elif kind == "trigger":
-            triggers.setdefault(fold(table), []).append(Trigger(name, table, sql or ""))
-        elif kind == "view":
-            views[fold(name)] = View(name, sql or "")
-        else:
-            texts[name] = sql or ""
-    columns_of = _columns(columns)
-    indexes_of = _indexes(indexes, texts)
-    tables = {
-        fold(name): Table(
-            name,
-            kind,
-            texts.get(name, ""),
-            bool(without_rowid),
-            bool(strict),
-            tuple(columns_of.get(name, ())),
-            tuple(indexes_of.get(name, ())),
-            tuple(triggers.get(fold(name), ())),
-            bool(has_other_nocase),
-        )
-        for name, kind, without_rowid, strict, has_other_nocase in listed
-        if kind != "view"
+    old = previous or Schema(0, False, {}, {}, {})
+    [version, enforces, size], listed, columns, indexes = map(json.loads, answers[1:])
+    objects = {name: old.objects[name] for name in kept}
+    tables = {name: old.tables[name] for name in objects if name in old.tables}
+    objects |= (given := objects_in(answers[0]))
+    same = {name for name, own in objects.items() if own == old.objects.get(name)}
+    views = {name: each for name, each in old.views.items() if name in same}
+    triggers = {name: each for name, each in old.triggers.items() if name in same}
+    tracked = {name: each for name, each in old.tracked.items() if name in same}
+    texts = {
+        each.name: each.sql or ""
+        for own in given.values()
+        for each in own
+        if each.kind != "trigger"
     }
-    return Schema(version, bool(enforces), tables, views, triggers, tracked, tuple(answers), size)
+    for name, own in given.items():
+        for each in () if name in same else own:
+            if each.kind == "trigger" and each.name.startswith(INTERNAL_PREFIX):
+                tracked[name] = {**tracked.get(name, {}), each.name: each.sql or ""}
+            elif each.kind == "trigger":
+                trigger = Trigger(each.name, each.table, each.sql or "")
+                triggers[name] = [*triggers.get(name, ()), trigger]
+            elif each.kind == "view":
+                views[name] = View(each.name, each.sql or "")
+    columns_of, indexes_of = _columns(columns), _indexes(indexes, texts)
+    for name, kind, without_rowid, strict, has_other_nocase in listed:
+        folded = fold(name)
+        known = old.tables.get(folded)
+        is_known = folded in same or folded not in objects  # sqlite_schema has no row
+        if known and is_known and (known.kind, known.has_other_nocase) == (kind, has_other_nocase):
+            tables[folded] = known
+        elif kind != "view":
+            tables[folded] = Table(
+                name,
+                kind,
+                texts.get(name, ""),
+                bool(without_rowid),
+                bool(strict),
+                tuple(columns_of.get(name, ())),
+                tuple(indexes_of.get(name, ())),
+                tuple(triggers.get(folded, ())),
+                bool(has_other_nocase),
+            )
+    is_same = len(same) == len(objects) == len(old.objects) and tables == old.tables
+    if previous and is_same and (version, enforces) == (old.version, old.enforces_foreign_keys):
+        return previous
+    return Schema(version, bool(enforces), tables, views, triggers, tracked, objects, size)
 
 
 def _columns(rows: Iterable[list[Any]]) -> dict[str, list[Column]]:

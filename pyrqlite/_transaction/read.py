@@ -7,7 +7,7 @@ The commit validates them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -27,7 +27,7 @@ from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Objects, Schema, objects_in, of_user
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transaction.answers import take_probe
 from pyrqlite._transaction.digest import Told, size_of
@@ -306,13 +306,11 @@ def _repeated_rows(width: int, results: Sequence[Result]) -> Told:
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
-def _user_objects(result: Result) -> Mapping[str, Sequence[str]]:
-    return Schema(0, False, {}, {}, {}, answers=(result.check().values[0][0],)).user_objects
+def _user_objects(result: Result) -> Objects:
+    return of_user(objects_in(result.check().values[0][0]))
 
 
-def _repeated_count(
-    objects: Mapping[str, Sequence[str]], told: Told, width: int, results: Sequence[Result]
-) -> Told:
+def _repeated_count(objects: Objects, told: Told, width: int, results: Sequence[Result]) -> Told:
     """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
     return told if _user_objects(results[0]) == objects else _repeated_rows(width, results)
 

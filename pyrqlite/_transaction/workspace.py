@@ -7,14 +7,13 @@ runs what was put off, repairs the sandbox after an interruption, and validates 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._database.session import Session
 from pyrqlite._plan.covers import Cover, NeedsServer, Row, SandboxLost
 from pyrqlite._plan.sandbox_writes import redefined_table
 from pyrqlite._sandbox.pool import give_back, take_sandbox
-from pyrqlite._sql.schema import Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.dependencies import Dependencies
 from pyrqlite._transaction.digest import Digest
@@ -149,8 +148,7 @@ class Workspace:
 
     def own_schema(self) -> Flow[Schema]:
         """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
-        answers = yield from self._with_sandbox(lambda sandbox: sandbox.describe())
-        return replace(schema_from_rows(answers), tracked=self.schema.tracked)
+        return self._with_sandbox(lambda sandbox: sandbox.describe())
 
     def whole_tables(self) -> Flow[frozenset[str]]:
         """Return the tables that the transaction has made, and all of whose rows are here."""

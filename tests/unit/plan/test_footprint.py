@@ -15,19 +15,25 @@ from hypothesis import strategies as st
 
 from pyrqlite._plan import footprint as footprint_module
 from pyrqlite._plan.footprint import Footprints, _recorder, reach
-from pyrqlite._sql.schema import schema_from_rows
+from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
 from pyrqlite._sql.statement import parse
 from tests.support.properties import examples
 from tests.unit.plan.random_sql import Database, RandomSql, Sql
 
-SCHEMA = Database(
+DATABASE = Database(
     "CREATE TABLE parents(id INTEGER PRIMARY KEY AUTOINCREMENT, x)",
     "CREATE TABLE children(id INTEGER PRIMARY KEY, parent REFERENCES parents ON DELETE CASCADE)",
     "CREATE TABLE log(a)",
     "CREATE VIEW v AS SELECT * FROM parents JOIN children ON parent = parents.id",
     "CREATE TRIGGER g AFTER UPDATE ON parents BEGIN INSERT INTO log VALUES (1); END",
     "PRAGMA foreign_keys = ON",
-).schema
+)
+SCHEMA = DATABASE.schema
+
+
+def schema_with(old: str, new: str) -> Schema:
+    objects, *others = [DATABASE.connection.execute(each).fetchone()[0] for each in SCHEMA_QUERIES]
+    return schema_from_rows([objects.replace(old, new), *others])
 
 
 @pytest.mark.parametrize(
@@ -109,8 +115,7 @@ def test_views_and_triggers(sql: str, names: str) -> None:
 
 
 def test_a_trigger_that_only_the_server_understands() -> None:
-    answers = [SCHEMA.answers[0].replace("VALUES (1)", "VALUES (new syntax)"), *SCHEMA.answers[1:]]
-    footprints = Footprints(schema_from_rows(answers))
+    footprints = Footprints(schema_with("VALUES (1)", "VALUES (new syntax)"))
     assert footprints.find(parse("UPDATE parents SET x = 1")) is None
     assert footprints.find(parse("SELECT * FROM parents")) is not None
 
@@ -119,8 +124,7 @@ def test_a_trigger_that_only_the_server_understands() -> None:
     ("default", "written"), [("1_000", {"parents", "children"}), ("(new syntax)", None)]
 )
 def test_a_cascade_into_newer_sql(default: str, written: set[str] | None) -> None:
-    objects = SCHEMA.answers[0].replace("CASCADE", f"CASCADE DEFAULT {default}")
-    footprints = Footprints(schema_from_rows([objects, *SCHEMA.answers[1:]]))
+    footprints = Footprints(schema_with("CASCADE", f"CASCADE DEFAULT {default}"))
     found = footprints.find(parse("DELETE FROM parents WHERE id = 1"))
     assert (None if found is None else found.written) == written
     assert footprints.find(parse("DELETE FROM log")) is not None
