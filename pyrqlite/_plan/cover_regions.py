@@ -55,9 +55,9 @@ def existence_of(layout: Layout, cover: Cover | None) -> set[Region]:
 
     `cover` has that value, if it is known.
     """
-    if cover is not None and (shape := layout.shape(cover.columns)).is_primary_key:
-        [(key, pick)] = shape.entrances
-        if (number := key.bucket_of(pick(cover.values))) is not None:
+    if cover and layout.by_key and (pick := layout.shape(cover.columns).as_primary_key):
+        number = layout.by_key.bucket_of(pick(cover.values))
+        if number is not None:
             return {layout.any_deleted, layout.by_existence.region(number)}
     return {layout.any_deleted, Region.vacated_keys(layout.name)}
 

@@ -85,7 +85,10 @@ class Shape:
         self.entrances = [(each, picker(map(columns.index, each.names))) for each in partitions]
         self.unspecified = {each.unspecified for each in (key, *partitions) if each}
         self.has_primary_key = partitions == [key]
-        self.is_primary_key = key is not None and {*columns} == {*key.names}
+        # If its columns are those of the primary key, this puts the values of a cover in that order.
+        self.as_primary_key: Picker | None = None
+        if key is not None and {*columns} == {*key.names}:
+            self.as_primary_key = picker(map(columns.index, key.names))
 
 
 def _entrances(layout: Layout, key: Partition, columns: Collection[str]) -> list[Partition]:
