@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import Any
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
@@ -16,6 +17,7 @@ from pyrqlite._database.local.file_freshness import FileFreshness
 from pyrqlite._database.lock_queue import LocalQueue
 from pyrqlite._database.own_writes import OwnWrites
 from pyrqlite._database.versions import Clock
+from pyrqlite._forks import with_lock
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
@@ -91,12 +93,17 @@ class SchemaCache:
 class Database:
     """A cluster, and what the driver knows about its database."""
 
+    _lock: Any
+
     def __init__(self, options: Options) -> None:
         self.cluster = Cluster(options, self._forget)
         self._options = options
         self.locks = LocalQueue()
         # The causes of a DeterminismWarning that were reported.
         self.warned: set[tuple[str, ...]] = set()
+        # The `id` of each read by key that is under way.
+        self.reads_by_key: set[int] = set()
+        with_lock(self, lambda database: database.reads_by_key.clear())
         self._know_nothing()
 
     def _know_nothing(self) -> None:

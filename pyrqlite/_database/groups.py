@@ -12,6 +12,7 @@ Requests of one kind to one node form a *lane*, and whoever has the lane's turn 
     several                          a *carrier* sends them as one request, and then those that wait by then
 
 A carrier is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
+In an event loop, a read waits for no request: a carrier takes all that have come in the same round of the loop.
 A slow request loses the turn after PATIENCE. Threads share their lanes, and each event loop has its own
 (`aio/_groups.py`): a blocking call must never wait for a loop that it may have stopped.
 """
@@ -136,10 +137,12 @@ class Group:
 class _Lane:
     """Who has the turn, since when, and who waits."""
 
-    __slots__ = ("since", "turn", "waiting")
+    __slots__ = ("is_exclusive", "since", "turn", "waiting")
 
-    def __init__(self, turn: object) -> None:
+    def __init__(self, turn: object, *, is_exclusive: bool = True) -> None:
         self.turn, self.since = turn, monotonic()
+        # A group keeps the turn while it is under way.
+        self.is_exclusive = is_exclusive
         self.waiting: list[Member] = []
 
     def is_slow(self) -> bool:
@@ -170,6 +173,18 @@ class Lanes:
                 return True
             lane.waiting.append(member)
             return False
+
+    def collect(self, member: Member) -> None:
+        """Have a carrier take the member as soon as it starts, whatever is under way. `leave` has to follow."""
+        with self._lock:
+            lane = self._lanes.get(member.lane)
+            if lane is None:
+                lane = _Lane(object(), is_exclusive=False)
+                if not self._start(partial(self._next_group, member.lane, lane.turn)):
+                    member.is_done = True
+                    return
+                self._lanes[member.lane] = lane
+            lane.waiting.append(member)
 
     def seconds_to_wait(self, member: Member) -> float | None:
         """Return for how long a member may sleep; None if its wait is over. A slow request loses the turn here."""
@@ -208,7 +223,8 @@ class Lanes:
             del self._lanes[key]
             return
         lane.turn, lane.since = object(), monotonic()
-        if len(lane.waiting) == 1 or not self._start(partial(self._next_group, key, lane.turn)):
+        is_alone = lane.is_exclusive and len(lane.waiting) == 1
+        if is_alone or not self._start(partial(self._next_group, key, lane.turn)):
             lane.turn = member = lane.waiting.pop(0)
             member.finish(None)
 
@@ -227,7 +243,8 @@ class Lanes:
             group = Group(lane.waiting[:count])
             del lane.waiting[:count]
             lane.since = monotonic()
-            if lane.waiting:  # a full group need not wait for the one before
+            # A full group need not wait for the one before.
+            if lane.waiting or not lane.is_exclusive:
                 self._pass_turn(key, lane)
             return group
 

@@ -11,6 +11,7 @@ from pyrqlite._database.database import Database
 from pyrqlite._database.local.read import options_after, read_local, refresh_local
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_statements
+from pyrqlite._database.shared_reads import MOST_ALONE, SharedRead
 from pyrqlite._database.snapshot import ItemSender, Snapshot
 from pyrqlite._plan.packing.read import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
 from pyrqlite._plan.plan import ReadPlan
@@ -98,11 +99,26 @@ def _read_at_node(
     ):
         is_fresh = (yield from current_schema(session)) is not None
     packed = _packed(database, query, cache.schema if is_fresh else None)
-    spools = options.batch_rows > 0
     while True:
-        send = partial(send_read, session, options)
         try:
-            return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
+            if snapshot or not (packed.is_by_key and database.capabilities.has_exact_json_reals):
+                send, spools = partial(send_read, session, options), options.batch_rows > 0
+                return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
+            items = [item(packed.text, query.values)]
+            share, under_way, own = None, database.reads_by_key, id(items)
+            if len(under_way) >= MOST_ALONE and packed.many is not None:
+                share = partial(SharedRead, (database, options.timeout), packed.many)
+            try:
+                under_way.add(own)
+                answer = yield from send_statements(
+                    session, options.read_endpoint, items, options.timeout, options.read_kind, share
+                )
+            finally:
+                under_way.discard(own)
+            rows = packed.rows_by_key(answer.results[0])
+            return Outcome(packed.described, rows, len(rows))
+        except WrongForm as wrong:
+            packed = _other_form(database, query, packed, wrong)
         except OldSchema:
             if options.read_kind.led:
                 cache.expire()
@@ -127,6 +143,14 @@ def _packed(
     return ReadPlan.of(query.original, schema).packed(query.statement, width, asks, is_old)
 
 
+def _other_form(
+    database: Database, query: Query, tried: PackedRead, wrong: WrongForm
+) -> PackedRead:
+    """Return the form that a query needs, and remember its width."""
+    database.width(hash(query.statement.text)).columns = wrong.width
+    return PackedRead(query, None, wrong.width, wrong.packing, long_reals=tried.long_reals)
+
+
 def last_write(session: Session) -> Flow[int]:
     """Return the time of the last write to the database, for the option `at_least`."""
     answer = yield from send_query(session, [versions.CLOCK], "linearizable")
@@ -144,7 +168,6 @@ def read_rows(
 ) -> Flow[Outcome]:
     """Return the rows of a query that is sent by `send`, exact. If it `spools`, many rows stay in a file."""
     database = session.database
-    text = query.statement.text
     read = read or _packed(database, query, None, asks=True)
     capabilities = database.capabilities
     errors = "surrogateescape" if session.has_text_factory else "strict"
@@ -171,8 +194,7 @@ def read_rows(
             described, rows = read.answer(results, errors)
             return Outcome(described, rows, len(rows))
         except WrongForm as wrong:
-            read = PackedRead(query, None, wrong.width, wrong.packing, long_reals=read.long_reals)
-            database.width(hash(text)).columns = wrong.width
+            read = _other_form(database, query, read, wrong)
     raise InternalError(
         "the columns of a query changed with every attempt to read it: run it again"
     )

@@ -28,7 +28,7 @@ from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._protocol.spool import Spool, SpooledItem
-from pyrqlite._transport.io import Flow, Parameters, Request, RequestKind, Response, target_of
+from pyrqlite._transport.io import Flow, Parameters, Part, Request, RequestKind, Response, target_of
 from pyrqlite.errors import InterfaceError, InternalError, OperationalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration
 
@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from pyrqlite._cluster.names import Names
 
 DEFAULT: Any = object()
+# Returns what the statements of a request add to a group.
+Share = Callable[[Sequence[Item]], Part]
 _READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
@@ -175,10 +177,12 @@ def send_statements(
     items: Sequence[Item],
     timeout: float | None,
     kind: RequestKind,
+    share: Share | None = None,
     needs_own_writes: bool = True,
 ) -> Flow[Answer]:
     """Send statements and return the answer. That of the leader has all that this process has written.
 
+    With `share`, they may go in one request with those of other threads or tasks.
     Raises the error of the request as a whole; those of statements are in their results.
     """
     cluster, database = session.cluster, session.database
@@ -188,8 +192,10 @@ def send_statements(
     if is_weak and needs_own_writes and own is not None:
         confirmed = own.trusted(cluster.failed_at, sent_at)
         if confirmed is None and own.has_any:
-            return (yield from _read_own_writes(session, own, endpoint, items, timeout))
+            return (yield from _read_own_writes(session, own, endpoint, items, timeout, share))
     request = _request_of(session, endpoint, items, timeout, kind)
+    if share is not None:
+        request.part = share(items)
     response = yield from send_request(cluster, request)
     version = response.headers.get("x-rqlite-version", "") or ""
     if version not in capabilities.headers:
@@ -198,7 +204,9 @@ def send_statements(
         was_weak = request.parameters.get("level") == "linearizable"
         if was_weak or not capabilities.is_supported:
             # Only this answer has shown that the node is old.
-            return (yield from send_statements(session, endpoint, items, timeout, kind, False))
+            return (
+                yield from send_statements(session, endpoint, items, timeout, kind, None, False)
+            )
     answer = _answer_in(response, request, items)
     if cluster.nodes.proxy is None:
         answer.server = response.node, response.headers.get("x-rqlite-served-by", "")
@@ -206,7 +214,7 @@ def send_statements(
         return answer
     if confirmed is not None:
         if answer.server != confirmed.server or cluster.failed_at >= confirmed.at:
-            return (yield from _read_confirming(session, own, endpoint, items, timeout))
+            return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
     elif kind in _WRITES and not endpoint.is_queued:
         own.record_write(answer.server, sent_at, versions.written_time(items, answer.results))
     return answer
@@ -273,16 +281,17 @@ def _read_own_writes(
     endpoint: Endpoint,
     items: Sequence[Item],
     timeout: float | None,
+    share: Share | None,
 ) -> Flow[Answer]:
     """Read at the level weak, with the clock; at a higher level if that may lack a write of this process."""
     cluster = session.cluster
     confirmed, sent_at = own.confirmation(), perf_counter()
     if confirmed is not None and cluster.failed_at < confirmed.at:
-        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout)
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
         is_current = own.check(confirmed, sent_at, clock)
         if is_current and answer.server == confirmed.server and cluster.failed_at < confirmed.at:
             return answer
-    return (yield from _read_confirming(session, own, endpoint, items, timeout))
+    return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
 
 
 def _read_confirming(
@@ -291,28 +300,33 @@ def _read_confirming(
     endpoint: Endpoint,
     items: Sequence[Item],
     timeout: float | None,
+    share: Share | None,
 ) -> Flow[Answer]:
     """Read at a level at which the server has applied the complete log, and trust that server from now on."""
     sent_at = perf_counter()
     try:
         endpoint = endpoint._replace(level="linearizable")
-        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout)
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
     except OperationalError as error:
         # At that level the leader waits only for a second until it has applied its log.
         if "timeout waiting for fsm" not in str(error):
             raise
         endpoint = endpoint._replace(level="strong")
-        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout)
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
     own.confirm(answer.server, sent_at, clock)
     return answer
 
 
 def _read_with_clock(
-    session: Session, endpoint: Endpoint, items: Sequence[Item], timeout: float | None
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    share: Share | None,
 ) -> Flow[tuple[Answer, int]]:
     """Return the answer to queries, and the clock of the server's version table."""
     with_time = [versions.TIME, *items]
-    answer = yield from send_statements(session, endpoint, with_time, timeout, _READ, False)
+    answer = yield from send_statements(session, endpoint, with_time, timeout, _READ, share, False)
     return answer, versions.time_in(answer.results.pop(0))
 
 

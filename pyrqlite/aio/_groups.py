@@ -8,8 +8,10 @@ from contextvars import Context
 from functools import partial
 
 from pyrqlite._database.groups import Group, Lanes, Member, NextGroup, may_wait, raise_interruption
-from pyrqlite._transport.io import Request, Response, TransportError
+from pyrqlite._transport.io import Request, RequestKind, Response, TransportError
 from pyrqlite.node import Node
+
+_READS = (RequestKind.READ, RequestKind.ANY_NODE, RequestKind.AUTO)
 
 
 async def send_in_group(
@@ -25,13 +27,18 @@ async def send_in_group(
         lanes = vars(loop)["_pyrqlite_lanes"] = Lanes(partial(_start_task, loop, set()))
     member = Member(node, request, send)
     try:
-        if lanes.join(member):
+        is_read = request.kind in _READS
+        if is_read:
+            lanes.collect(member)
+        elif lanes.join(member):
             return await send(node, request)
         try:
             while not member.is_done:
                 woken = loop.create_future()
                 member.wake = partial(_wake, woken)
-                if (seconds := lanes.seconds_to_wait(member)) is not None:
+                if is_read and request.until is None:  # its group has the same time-out
+                    await woken
+                elif (seconds := lanes.seconds_to_wait(member)) is not None:
                     timer = loop.call_later(seconds, member.wake)
                     try:
                         await woken
@@ -61,8 +68,17 @@ def _start_task(
     # Not by the loop's factory: an eager task would take its group while the lane is being changed.
     task = asyncio.Task(_carry(next_group), loop=loop, name="pyrqlite groups", context=Context())
     running.add(task)
-    task.add_done_callback(running.discard)
+    task.add_done_callback(partial(_end_task, running, next_group))
     return True
+
+
+def _end_task(
+    running: set[asyncio.Task[None]], next_group: NextGroup, task: asyncio.Task[None]
+) -> None:
+    running.discard(task)
+    while task.cancelled() and (group := next_group()):  # nobody else would send them
+        for member in group.members:
+            member.finish(None)
 
 
 async def _carry(next_group: NextGroup) -> None:

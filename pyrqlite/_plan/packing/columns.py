@@ -9,6 +9,7 @@ from pyrqlite._plan.terms import is_found_by_key
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 
 
@@ -77,10 +78,23 @@ class ByKey(NamedTuple):
     head: str  # replaces the text before `start`
     start: int  # where the FROM clause begins
     tail: str = ""  # follows the text
+    many: ManyKeys | None = None  # if other runs of the query may share its statement
 
     def query(self, text: str) -> str:
         """Return the form of a query with this text."""
         return f"{self.head}{text[self.start :]}{self.tail}"
+
+
+class ManyKeys(NamedTuple):
+    """A query for many runs of one in the form `ByKey`: the version, then for each run its JSON array or NULL."""
+
+    head: str
+    row: str  # the placeholders of one run
+    tail: str
+
+    def query(self, runs: int) -> str:
+        """Return the text for so many runs. It takes the values of one run after the other."""
+        return f"{self.head}{','.join([self.row] * runs)}{self.tail}"
 
 
 class _Output(NamedTuple):
@@ -129,7 +143,7 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
         described,
         tuple(output.packing for output in outputs),
         schema.version if tables else None,
-        _by_key(statement.tree, outputs) if is_by_key else None,
+        _by_key(statement, outputs, schema) if is_by_key else None,
     )
 
 
@@ -192,8 +206,9 @@ def _resolve(reference: tree.Reference, tables: Sequence[tuple[str, Table]]) -> 
     return None
 
 
-def _by_key(query: tree.Node, outputs: Sequence[_Output]) -> ByKey | None:
+def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) -> ByKey | None:
     """Return the form of `SELECT columns FROM table WHERE condition [LIMIT n]`; None for any other query."""
+    query = statement.tree
     if not isinstance(query, tree.Query) or (select := query.select) is None:
         return None
     # The form has one column, without the aliases. So no clause may refer to the select list.
@@ -213,7 +228,42 @@ def _by_key(query: tree.Node, outputs: Sequence[_Output]) -> ByKey | None:
     # The version comes without a row, too: then the names may be old as well, and a column may be missing.
     version = f"{_VERSION_QUERY} UNION ALL "
     rows = f"SELECT json_array({','.join(values)}) "
+    start = select.from_.start
+    many = _many_keys(statement, rows, start) if _is_quick(query, schema) else None
     if query.limit is None:
-        return ByKey(version + rows, select.from_.start)
+        return ByKey(version + rows, start, "", many)
     # LIMIT must not count the version.
-    return ByKey(f"{version}SELECT * FROM ({rows}", select.from_.start, ")")
+    return ByKey(f"{version}SELECT * FROM ({rows}", start, ")", many)
+
+
+def _is_quick(query: tree.Query, schema: Schema) -> bool:
+    """Return whether a query by key surely looks at one row at most, and runs no function and no other query."""
+    for node in query.walk(tree.Node):
+        match node:
+            case tree.Call() | tree.Like() | tree.Subquery() | tree.IndexHint():
+                return False
+            case tree.In(among=tree.Table()):
+                return False
+    # A LIMIT cannot depend on an outer query.
+    if query.limit is not None and any(True for _ in query.limit.walk(tree.Parameter)):
+        return False
+    return is_found_by_key(query, schema, needs_constants=True)
+
+
+def _many_keys(statement: Statement, select_list: str, start: int) -> ManyKeys | None:
+    """Return the form for many runs of a query whose FROM begins at `start`; None if it has no values."""
+    placeholders = statement.placeholders
+    if not placeholders.count:
+        return None
+    # Like a parameter, and unlike a column, the result of a function has no affinity and no collation.
+    edits = [
+        Edit(each.start - start, each.stop - start, f"ifnull(_pyrqlite_{each.number},NULL)")
+        for each in placeholders.all
+    ]
+    one = select_list + splice(statement.text[start:], edits)
+    names = [f"_pyrqlite_{number}" for number in range(1, placeholders.count + 1)]
+    return ManyKeys(
+        f"WITH _pyrqlite_k({','.join(names)}) AS (VALUES ",
+        f"({','.join('?' * len(names))})",
+        f") {_VERSION_QUERY} UNION ALL SELECT ({one}) FROM _pyrqlite_k",
+    )

@@ -91,18 +91,23 @@ class PackedRead:
         if long_reals:
             packings = tuple(map(with_long_reals, packings))
         self.is_by_column = by_key is None and bool(packings)
-        self._rows: str | None = None
+        self.described = [] if columns is None else columns.described
+        self._version = None if columns is None else columns.schema_version
+        # Only a text that the values have not changed has the form for many runs.
+        self.many = by_key.many if by_key and query.statement is query.original else None
+        # The query for the rows.
+        self.text = ""
         if by_key is not None:
-            self._rows = by_key.query(query.statement.text)
+            self.text = by_key.query(query.statement.text)
         elif packings:
             with_version = columns is not None and columns.schema_version is not None
-            self._rows = columns_query(query.statement, packings, with_version=with_version)
+            self.text = columns_query(query.statement, packings, with_version=with_version)
 
     def items(self, values: Sequence[Value]) -> list[Item]:
         """Return the statements to send, in one snapshot."""
         items = [] if self._names is None else [RELOAD_SCHEMA, item(self._names, values)]
-        if self._rows is not None:
-            items.append(item(self._rows, values))
+        if self.text:
+            items.append(item(self.text, values))
         return items
 
     def answer(
@@ -124,13 +129,12 @@ class PackedRead:
                 raise WrongForm(len(described), self.packing)
         if packed.error is not None:
             raise self._error(packed.error)
-        version = None if self.columns is None else self.columns.schema_version
         if self.is_by_key:
             return described, self.rows_by_key(packed)
         texts = packed.values[0]
-        if version is not None:
+        if self._version is not None:
             *texts, found = texts
-            if found != version:
+            if found != self._version:
                 raise OldSchema
         rows = unpack_spooled(texts, described, errors)
         if type(rows) is SpooledRows:
@@ -142,17 +146,21 @@ class PackedRead:
 
     def rows_by_key(self, result: Result) -> Rows:
         """Return the rows of the form `ByKey`. Raises as `answer` does."""
-        assert self.columns is not None
         if result.error is not None:
             raise self._error(result.error)
         arrays = iter(result.values)
-        if next(arrays)[0] != self.columns.schema_version:
+        if next(arrays)[0] != self._version:
             raise OldSchema
         rows = []
         for [text] in arrays:
             if "\ufffd" in text:
-                raise WrongForm(len(self.columns.described), HEX)
-            rows.append(unpack_row(text))
+                raise WrongForm(len(self.described), HEX)
+            row = loads(text)
+            for value in row:
+                if type(value) is list:
+                    row = [_decode_marked(each, "", "strict") for each in row]
+                    break
+            rows.append(tuple(row))
         return rows
 
     def _error(self, text: str) -> Exception:
@@ -361,15 +369,6 @@ def unpack_rows(texts: Iterable[str], errors: str = "strict") -> Rows:
         )
         for row in rows
     ]
-
-
-def unpack_row(text: str) -> tuple[Any, ...]:
-    """Return one row, as `unpack_rows` does."""
-    row = loads(text)
-    for value in row:
-        if type(value) is list:
-            return tuple([_decode_marked(each, "", "strict") for each in row])
-    return tuple(row)
 
 
 def _decode_marked(value: Any, column: str, errors: str) -> Any:
