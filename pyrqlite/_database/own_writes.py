@@ -17,9 +17,10 @@ Times of requests are by perf_counter(), which is fine enough on all systems to 
 from __future__ import annotations
 
 from collections.abc import Hashable
+from dataclasses import dataclass
 from math import inf
 from time import perf_counter
-from typing import Any, NamedTuple
+from typing import Any
 
 from pyrqlite._forks import with_lock
 
@@ -59,7 +60,8 @@ class LastWrites:
 _last_writes = LastWrites()
 
 
-class Confirmation(NamedTuple):
+@dataclass(slots=True)
+class Confirmation:
     """This server had all writes that ended before the time `at`, and at least this clock."""
 
     server: Server = None

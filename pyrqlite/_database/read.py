@@ -133,14 +133,17 @@ def _read_at_node(
 
 
 def _packed(
-    database: Database, query: Query, schema: Schema | None, *, asks: bool = False
+    database: Database, query: Query, schema: Schema | None, asks: bool = False
 ) -> PackedRead:
     """Return the form of a query. If it `asks`, the server has to tell its columns."""
     width = database.width(hash(query.statement.text)).columns
     capabilities = database.capabilities
     # The first read expects a new server. `read_rows` repeats it if that was wrong.
     is_old = capabilities.sqlite_version is not None and not capabilities.has_exact_json_reals
-    return ReadPlan.of(query.original, schema).packed(query.statement, width, asks, is_old)
+    plan = ReadPlan.of(query.original, schema)
+    if width is None and query.statement is query.original and not (asks or is_old):
+        return plan.usual_form
+    return plan.packed(query.statement, width, asks, is_old)
 
 
 def _other_form(

@@ -62,21 +62,8 @@ def execute(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
     """Run one statement."""
-    if database_name.needs_check(session):
+    if session.options.name is not None and database_name.needs_check(session):
         return _execute_after_check(session, sql, parameters, options)
-    return _execute(session, sql, parameters, options)
-
-
-def _execute_after_check(
-    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-) -> Flow[Outcome]:
-    yield from database_name.check(session)
-    return (yield from _execute(session, sql, parameters, options))
-
-
-def _execute(
-    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-) -> Flow[Outcome]:
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
@@ -86,6 +73,13 @@ def _execute(
         )
     query = statement.bind(statement.placeholders.arrange(parameters))
     return read(session, query, options)
+
+
+def _execute_after_check(
+    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
+) -> Flow[Outcome]:
+    yield from database_name.check(session)
+    return (yield from execute(session, sql, parameters, options))
 
 
 def execute_many(

@@ -210,6 +210,11 @@ class ReadPlan(Plan):
         return lru_cache(_MOST_FORMS)(partial(_pack, self.statement, self.columns))
 
     @cached_property
+    def usual_form(self) -> PackedRead:
+        """The form for its own text and a new server, as long as that has told no width."""
+        return _pack(self.statement, self.columns, self.statement, None, False, False)
+
+    @cached_property
     def repetition(self) -> Callable[[int, bool], str]:
         """`repetition(width, long_reals)` is a query for the same rows, whatever they contain by then."""
         return lru_cache(_MOST_FORMS)(partial(_repeat, self.statement))

@@ -60,7 +60,7 @@ class TransportOptions:
     client_key: str | None = None
     insecure: bool = False
     ssl_context: ssl.SSLContext | None = None
-    _lines: tuple[str, ...] = field(init=False, repr=False)
+    _lines: tuple[bytes, ...] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
         for name, value in self.headers.items():
@@ -73,16 +73,14 @@ class TransportOptions:
         headers = {**self.headers, "Authorization": value}
         vars(self).update(headers=headers, _lines=_header_lines(headers))
 
-    def message(self, request: Request, host: str) -> bytes:
-        """Return the bytes of a request to this `host:port`.
+    def message(self, request: Request, host: bytes) -> bytes:
+        """Return the bytes of a request to the node of this `host_line`.
 
         They have the credentials. Reports of errors show variables, so keep them only as a memoryview.
         """
         body = request.body or b""
-        return (
-            f"{request.method} {request.target} HTTP/1.1\r\nHost: {host}\r\n"
-            f"Content-Length: {len(body)}\r\n{self._lines[request.is_anonymous]}"
-        ).encode("latin-1") + body
+        start = f"{request.method} {request.target}".encode()
+        return b"%b%b%d\r\n%b%b" % (start, host, len(body), self._lines[request.is_anonymous], body)
 
     def connect_seconds(self, request: Request) -> float | None:
         """Return how long to wait for a connection for this request."""
@@ -113,11 +111,16 @@ class TransportOptions:
             ) from error
 
 
-def _header_lines(headers: Mapping[str, str]) -> tuple[str, ...]:
+def host_line(node: Node) -> bytes:
+    """Return what each request to a node has between its target and the length of its body."""
+    return f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: ".encode("latin-1")
+
+
+def _header_lines(headers: Mapping[str, str]) -> tuple[bytes, ...]:
     """Return the headers as HTTP writes them: with the credentials, and without them."""
     lines = {name: f"{name}: {value}\r\n" for name, value in headers.items()}
     both = (lines, {**lines, "Authorization": ""})
-    return tuple(f"{''.join(each.values())}\r\n" for each in both)
+    return tuple(f"{''.join(each.values())}\r\n".encode("latin-1") for each in both)
 
 
 @lru_cache(16)  # to read the system's certificates takes as long as a hundred requests

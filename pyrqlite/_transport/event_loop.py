@@ -24,6 +24,7 @@ from pyrqlite._transport import (
     RESET_ON_CLOSE,
     TransportOptions,
     connect_error,
+    host_line,
     is_timeout,
     is_worth_keeping,
     keep_alive,
@@ -321,7 +322,7 @@ class _LoopConnection(asyncio.Protocol):
         self, loop: asyncio.AbstractEventLoop, connections: set[_LoopConnection], node: Node
     ) -> None:
         self._loop = loop
-        self._host = node.netloc
+        self._host = host_line(node)
         self._connections = connections
         self._transport: asyncio.Transport | None = None
         self._is_reset = False

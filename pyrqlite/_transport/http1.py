@@ -38,6 +38,9 @@ class ResponseParser:
         self.download: Download | None = None
         self._overhead = 0
         self._is_between_responses = True
+        # The last head of a success, up to the length at its end, and its headers. For a second, a node repeats it.
+        self._start = b"HTTP/1.1 200 OK\r\nContent-Length: "
+        self._last_headers: Headers = {}
         self._reset()
 
     def _reset(self) -> None:
@@ -48,11 +51,17 @@ class ResponseParser:
     def feed(self, data: bytes) -> Response | None:
         """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
         if self._is_between_responses and self.download is None:
+            if data.startswith(self._start):
+                length, end, body = data[len(self._start) :].partition(b"\r\n\r\n")
+                if end and length.isdigit() and len(length) < 9 and int(length) == len(body):
+                    return Response(200, self._last_headers, body, self._node, True)
             head, end, body = data.partition(b"\r\n\r\n")
-            if end and (parsed := _parse_head(head)):
-                status, headers, length = parsed
-                if len(body) == length:
-                    return Response(status, headers, body, self._node, True)
+            if end and (parsed := _parse_head(head)) and parsed[2] == len(body):
+                status, headers, _ = parsed
+                start = head.rstrip(b"0123456789")
+                if status == 200 and start.endswith(b"\r\nContent-Length: "):
+                    self._start, self._last_headers = start, headers
+                return Response(status, headers, body, self._node, True)
         return self._feed(data)
 
     def _feed(self, data: bytes) -> Response | None:
@@ -138,7 +147,7 @@ class ResponseParser:
             self._response = self._collect(reusable=self._parser.should_keep_alive())
 
 
-@lru_cache(64)  # within a second, the heads of a node differ only in the length
+@lru_cache(64)  # connections share it, and a proxy may put the length elsewhere
 def _parse_head(head: bytes) -> tuple[int, Headers, int] | None:
     """Return status, headers and length if a body of known length follows, and the connection stays open."""
     alone = ResponseParser(EMBEDDED)

@@ -29,6 +29,7 @@ from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
     RESET_ON_CLOSE,
     TransportOptions,
+    host_line,
     is_timeout,
     is_worth_keeping,
     keep_alive,
@@ -72,7 +73,7 @@ class _Connection:
         # When the wait began, by `perf_counter`, and after how many seconds the driver's own time-out ends it.
         self._began = 0.0
         self._expected: float | None = 0.0
-        self._host = node.netloc
+        self._host = host_line(node)
         self._has_tls = isinstance(self.sock, ssl.SSLSocket)
         self._message = options.message
         self._poll = select.poll() if hasattr(select, "poll") else None
@@ -111,10 +112,10 @@ class _Connection:
             self._timeout = pause
         self._began, self._expected = time.perf_counter(), pause
         try:
-            if len(request.body or b"") < _SMALL:
-                self.sock.sendall(memoryview(self._message(request, self._host)))
-            else:
+            if self._has_tls or len(request.body or b"") >= _SMALL:
                 self._write_in_pieces(request)
+            else:
+                self.sock.sendall(self._message(request, self._host))
         except (BrokenPipeError, ConnectionResetError):
             # If a node refuses a request, it answers before it has read all of it. Then the response counts.
             self._expect_timeout(pause)
