@@ -24,7 +24,7 @@ class SharedRead:
     __slots__ = ("_before", "_form", "_values", "kind")
 
     def __init__(self, sender: Hashable, form: ManyKeys, items: Sequence[Item]) -> None:
-        *self._before, (_, *self._values) = items
+        self._before, self._values = items[:-1], items[-1][1:]
         self._form = form
         self.kind: Hashable = (sender, form, *self._before)
 

@@ -1,0 +1,338 @@
+"""Reads by key that wait at the same time go as one statement, and each ends as if it had gone alone."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import sqlite3
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import OperationalError, ProgrammingError, aio
+from pyrqlite._database import groups, own_writes
+from pyrqlite._database.shared_reads import MOST_ALONE
+from pyrqlite._transport.event_loop import AsyncioTransport
+from pyrqlite._transport.io import AnswerLost, Request, Response
+from pyrqlite._transport.threads import Urllib3Transport
+from pyrqlite.node import Node
+from tests.support.servers import RunningServer
+
+pytestmark = pytest.mark.usefixtures("fake_clock")
+
+SECONDS = 20.0
+SCRIPT = """
+CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT COLLATE NOCASE NOT NULL UNIQUE, v, size REAL);
+CREATE TABLE pair (a TEXT NOT NULL, b NOT NULL, column1, PRIMARY KEY (a, b)) WITHOUT ROWID;
+INSERT INTO item VALUES (1, 'Ada', x'00ff', 0.1), (2, '2', '[1]', 9e999);
+INSERT INTO item VALUES (3, 'ü"', NULL, 3), (4, 'x''00''', 1, 1e300);
+INSERT INTO pair VALUES ('1', 1, 'number'), ('1', '1', 'text'), ('1', x'31', 'blob'), ('1.5', 1.5, 'real');
+"""
+BY_ID = "SELECT name FROM item WHERE id = ?"
+KEYS: list[Any] = [1, "1", 1.0, b"1", 1.5, "1.5", 2, "2", 3, 4, None, "ADA", 'ü"', 2**63 - 1, 1]
+
+
+class Wire:
+    """The statements of each request of event loops. `before` gets to see a shared one first."""
+
+    def __init__(self) -> None:
+        self.requests: list[Request] = []
+        self.before: Callable[[], Awaitable[object]] | None = None
+
+    @property
+    def members(self) -> list[int]:
+        """For each request with one value for each read, how many reads it has."""
+        return [len(json.loads(each.body or b"")[-1]) - 1 for each in self.requests]
+
+
+@pytest.fixture(autouse=True)
+def _no_discovery(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pyrqlite._cluster.cluster.Cluster.is_update_due", lambda *_: False)
+
+
+@pytest.fixture
+def wire(monkeypatch: pytest.MonkeyPatch) -> Wire:
+    made, send = Wire(), AsyncioTransport.send
+
+    async def recorded(transport: AsyncioTransport, node: Node, request: Request) -> Response:
+        if request.path == "/db/query":
+            made.requests.append(request)
+        if made.before is not None and b"_pyrqlite_k" in (request.body or b""):
+            before, made.before = made.before, None
+            await before()
+        return await send(transport, node, request)
+
+    monkeypatch.setattr(AsyncioTransport, "send", recorded)
+    return made
+
+
+Test = Callable[[aio.AsyncConnection], Awaitable[None]]
+
+
+@pytest.fixture
+def run(server: RunningServer, wire: Wire) -> Callable[[Test], None]:
+    async def main(test: Test) -> None:
+        connection = await aio.connect(server.url, autocommit=True)
+        try:
+            await connection.executescript(SCRIPT)
+            await rows(connection, BY_ID, [1])
+            wire.requests.clear()
+            await asyncio.wait_for(test(connection), SECONDS)
+        finally:
+            await connection.close()
+
+    return lambda test: asyncio.run(main(test))
+
+
+async def rows(connection: aio.AsyncConnection, sql: str, values: Any, **options: Any) -> Any:
+    return (await connection.execute(sql, values, **options)).fetchall()
+
+
+async def at_once(connection: aio.AsyncConnection, *reads: Awaitable[Any]) -> list[Any]:
+    """Return the outcomes of reads that begin while others use up the requests that go alone."""
+    first = [rows(connection, BY_ID, [1]) for _ in range(MOST_ALONE)]
+    return (await asyncio.gather(*first, *reads, return_exceptions=True))[MOST_ALONE:]
+
+
+def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -> None:
+    queries: list[tuple[str, Callable[[Any], Any]]] = [
+        ("SELECT id, name, v, size FROM item WHERE id = ?", lambda key: [key]),
+        ("SELECT id AS n FROM item WHERE ? = name", lambda key: [key]),
+        ("SELECT i.v FROM item i WHERE i.name = :k AND v IS NOT :k LIMIT 21", lambda k: {"k": k}),
+        ("SELECT v FROM item WHERE rowid IN (?) AND size < ?", lambda key: [key, "2"]),
+        ("SELECT v FROM item WHERE id = ? LIMIT 1 OFFSET 1", lambda key: [key]),
+        ("SELECT column1, b FROM pair WHERE b = ?2 AND a = ?1", lambda key: [1, key]),
+        ("SELECT column1 FROM pair WHERE a = ?1 AND b = ?1", lambda key: [key]),
+    ]
+
+    async def test(connection: aio.AsyncConnection) -> None:
+        with closing(sqlite3.connect(":memory:")) as oracle:
+            oracle.executescript(SCRIPT)
+            for sql, values in queries:
+                alone = await connection.execute(sql, values(1))
+                wire.requests.clear()
+                cursors = await at_once(
+                    connection, *[connection.execute(sql, values(key)) for key in KEYS]
+                )
+                assert len(wire.requests) == MOST_ALONE + 1, sql
+                for key, cursor in zip(KEYS, cursors, strict=True):
+                    expected = oracle.execute(sql, values(key)).fetchall()
+                    assert repr(cursor.fetchall()) == repr(expected), (sql, key)
+                    assert cursor.description == alone.description
+                    assert cursor.rowcount == len(expected)
+
+    run(test)
+
+
+def test_what_may_be_slow_goes_alone(run: Callable[[Test], None], wire: Wire) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        for condition in (
+            "size = ?",
+            "id = v + ?",
+            "id = ? OR v",
+            "name = ? COLLATE BINARY",
+            "id = ? AND length(v)",
+            "id = ? AND v IN (SELECT b FROM pair)",
+            "id = 1 LIMIT ?",
+        ):
+            sql = f"SELECT v FROM item WHERE {condition}"
+            wire.requests.clear()
+            found = await at_once(connection, *[rows(connection, sql, [1]) for _ in range(3)])
+            assert all(isinstance(each, list) for each in found)
+            assert len(wire.requests) == MOST_ALONE + 3, sql
+
+    run(test)
+
+
+def test_only_equal_options_and_users_share(
+    run: Callable[[Test], None], wire: Wire, server: RunningServer
+) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        same = await aio.connect(server.url, autocommit=True)
+        other = await aio.connect(server.url, autocommit=True, user="other", password="word")
+        await rows(other, BY_ID, [1])
+        wire.requests.clear()
+        await at_once(
+            connection,
+            *[rows(each, BY_ID, [1]) for each in (connection, same)],
+            *[rows(connection, BY_ID, [1], level="strong") for _ in range(3)],
+            *[rows(connection, BY_ID, [1], timeout=7) for _ in range(5)],
+            *[rows(other, BY_ID, [1]) for _ in range(MOST_ALONE + 6)],
+        )
+        shared = {
+            count: (request.parameters.get("level") == "strong", request.timeout == 7)
+            for count, request in zip(wire.members, wire.requests, strict=True)
+            if count > 1
+        }
+        assert shared == {2: (False, False), 3: (True, False), 5: (False, True), 6: (False, False)}
+        await same.close()
+        await other.close()
+
+    run(test)
+
+
+def test_a_read_neither_joins_nor_waits_for_a_sent_request(
+    run: Callable[[Test], None], wire: Wire
+) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        async def meanwhile() -> None:
+            await connection.execute("UPDATE item SET name = 'new' WHERE id = 2")
+            later = await at_once(connection, *[rows(connection, BY_ID, [2]) for _ in range(3)])
+            assert later == [[("new",)]] * 3
+
+        wire.before = meanwhile
+        found = await at_once(connection, *[rows(connection, BY_ID, [1]) for _ in range(2)])
+        assert found == [[("Ada",)]] * 2
+        assert wire.members.count(2) == 1
+
+    run(test)
+
+
+def test_reads_that_ask_for_the_clock_share_too(
+    run: Callable[[Test], None], wire: Wire, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        monkeypatch.setattr(own_writes, "_RESTART_SECONDS", -math.inf)
+        found = await at_once(connection, *[rows(connection, BY_ID, [n]) for n in (2, 9, 1)])
+        assert found == [[("2",)], [], [("Ada",)]]
+        assert wire.members[MOST_ALONE:] == [3]
+        assert len(json.loads(wire.requests[-1].body or b"")) == 2
+
+    run(test)
+
+
+def test_an_error_stays_with_its_read(run: Callable[[Test], None], wire: Wire) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        await connection.execute("UPDATE item SET name = CAST(x'ff' AS TEXT) WHERE id = 2")
+        sql = f"{BY_ID} AND 1"  # the driver remembers that this text needs another form
+        good, bad = await at_once(connection, *[rows(connection, sql, [n]) for n in (1, 2)])
+        assert good == [("Ada",)]
+        assert isinstance(bad, OperationalError)
+        assert 2 in wire.members
+
+    run(test)
+
+
+def test_a_change_of_the_schema_reaches_each(
+    run: Callable[[Test], None], wire: Wire, server: RunningServer
+) -> None:
+    def outside(sql: str) -> Callable[[], Awaitable[None]]:
+        async def change() -> None:
+            with closing(
+                pyrqlite.connect(server.url, autocommit=True, user="x", password="y")
+            ) as c:
+                c.execute(sql)
+
+        return change
+
+    async def test(connection: aio.AsyncConnection) -> None:
+        sql = "SELECT v FROM item WHERE id = ?"
+        wire.before = outside("ALTER TABLE item RENAME v TO V")
+        cursors = await at_once(connection, *[connection.execute(sql, [n]) for n in (4, 9)])
+        assert [(each.column_names, each.fetchall()) for each in cursors] == [
+            (("V",), [(1,)]),
+            (("V",), []),
+        ]
+        await rows(connection, BY_ID, [1])
+        wire.before = outside("DROP TABLE item")
+        one, two = await at_once(connection, *[rows(connection, BY_ID, [n]) for n in (1, 2)])
+        assert one is not two
+        assert all(isinstance(each, ProgrammingError) for each in (one, two))
+        assert str(one) == "no such table: item"
+
+    run(test)
+
+
+def test_a_lost_answer_is_asked_for_again(run: Callable[[Test], None], wire: Wire) -> None:
+    async def lose() -> None:
+        raise AnswerLost("reset")
+
+    async def test(connection: aio.AsyncConnection) -> None:
+        wire.before = lose
+        found = await at_once(connection, *[rows(connection, BY_ID, [n]) for n in (1, 2)])
+        assert found == [[("Ada",)], [("2",)]]
+        assert 2 in wire.members
+
+    run(test)
+
+
+@pytest.mark.parametrize("victim", ["member", "waiting member", "carrier", "new carrier"])
+def test_a_cancellation_ends_no_other_read(
+    run: Callable[[Test], None], wire: Wire, victim: str
+) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        async def cancel() -> None:
+            carriers = [each for each in asyncio.all_tasks() if "groups" in each.get_name()]
+            (carriers if "carrier" in victim else tasks[MOST_ALONE:])[0].cancel()
+            await asyncio.sleep(0)
+
+        keys = [1] * (MOST_ALONE + 1) + [2, 9]
+        tasks = [asyncio.create_task(rows(connection, BY_ID, [key])) for key in keys]
+        if " " in victim:
+            await asyncio.create_task(cancel())
+        else:
+            wire.before = cancel
+        first, *others = (await asyncio.gather(*tasks, return_exceptions=True))[MOST_ALONE:]
+        assert others == [[("2",)], []]
+        assert isinstance(first, list if "carrier" in victim else asyncio.CancelledError)
+
+    run(test)
+
+
+def test_a_deadline_ends_no_other_read(
+    run: Callable[[Test], None], wire: Wire, server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        monkeypatch.setattr(groups, "_SHORTEST_TIMEOUT", 0.0)
+        hasty = await aio.connect(server.url, autocommit=True, deadline=0.2)
+        first = [asyncio.create_task(rows(connection, BY_ID, [1])) for _ in range(MOST_ALONE)]
+        late = asyncio.create_task(rows(hasty, BY_ID, [1]))
+        wire.before = lambda: asyncio.wait([late])
+        assert await asyncio.create_task(rows(connection, BY_ID, [2])) == [("2",)]
+        assert isinstance(late.exception(), OperationalError)
+        assert wire.members[MOST_ALONE] == 2
+        await asyncio.gather(*first, hasty.close())
+
+    run(test)
+
+
+def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
+    send, join = Urllib3Transport.send, groups.Lanes.join
+
+    def held(transport: Urllib3Transport, node: Node, request: Request) -> Response:
+        if request.path == "/db/query":
+            bodies.append(request.body or b"")
+            waiting.release()
+            assert gate.wait(SECONDS)
+        return send(transport, node, request)
+
+    def counted(lanes: groups.Lanes, member: groups.Member) -> bool:
+        if not (has_turn := join(lanes, member)):
+            waiting.release()
+        return has_turn
+
+    def read(key: int) -> Sequence[Any]:
+        return connection.execute(BY_ID, [key]).fetchall()
+
+    keys = [1] * (MOST_ALONE + 1) + [2, 9, 1]
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.executescript(SCRIPT)
+        expected = [*map(read, keys)]
+        monkeypatch.setattr(Urllib3Transport, "send", held)
+        monkeypatch.setattr(groups.Lanes, "join", counted)
+        monkeypatch.setattr(groups._Lane, "is_slow", lambda _: False)
+        with ThreadPoolExecutor(len(keys)) as pool:
+            results = []
+            for key in keys:
+                results.append(pool.submit(read, key))
+                assert waiting.acquire(timeout=SECONDS)
+            gate.set()
+            assert [each.result(SECONDS) for each in results] == expected
+    assert [json.loads(body)[-1][1:] for body in bodies[MOST_ALONE:]] == [[1], [2, 9, 1]]
