@@ -16,15 +16,8 @@ from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.schema import (
-    SCHEMA_QUERIES,
-    Column,
-    Schema,
-    Table,
-    View,
-    objects_in,
-    schema_from_rows,
-)
+from pyrqlite._sql.schema import Column, Schema, Table, View
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in, schema_from_rows
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 

@@ -16,7 +16,8 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_text
 from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.references import ActionSearch
-from pyrqlite._sql.schema import INTERNAL_PREFIX, SIZE_OF_TABLES, Schema
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema_queries import SIZE_OF_TABLES
 from pyrqlite._sql.statement import Statement
 
 # It stands for bytes that are not UTF-8, so such a text is never equal to the stored one.

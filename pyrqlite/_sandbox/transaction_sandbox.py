@@ -26,7 +26,8 @@ from pyrqlite._sandbox.ddl import Effect, run_ddl
 from pyrqlite._sandbox.loaded_covers import Checkpoint, LoadedCovers, Stale
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Statement
 
 # A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.

@@ -27,7 +27,8 @@ from pyrqlite._plan.regions import ANYTHING
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Objects, Schema, objects_in, of_user
+from pyrqlite._sql.schema import Objects, Schema, of_user
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transaction.answers import take_probe
 from pyrqlite._transaction.digest import Told, size_of

@@ -19,7 +19,7 @@ from pyrqlite._plan.packing.returning import makes_key
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.provisional import check_use
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._sql.schema import SCHEMA_QUERIES
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.digest import Told
 from pyrqlite._transaction.keys import assume_free, choose_keys, refuse_sequence_read

@@ -10,7 +10,8 @@ from typing import Any
 import apsw
 import apsw.ext
 
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._transport.io import Request
 from pyrqlite.node import Node
 from tests.unit.nodes import Reply

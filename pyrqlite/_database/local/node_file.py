@@ -33,7 +33,8 @@ from pyrqlite._plan.overrides import operations_in, used_override
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._protocol.messages import Item, Result, Rows
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query
 from pyrqlite.errors import InterfaceError
 

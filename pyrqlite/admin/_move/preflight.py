@@ -11,7 +11,8 @@ import apsw
 from pyrqlite._plan.determinism.warnings import schema_causes
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import INTERNAL_PREFIX, SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite.admin._files import open_database
 from pyrqlite.admin._move.files import sqlite_errors
 from pyrqlite.connection import Connection

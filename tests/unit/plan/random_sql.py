@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS, create
 from pyrqlite._protocol.messages import Result
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite.types import Value
 
 _KEYS = (

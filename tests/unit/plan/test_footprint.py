@@ -15,7 +15,8 @@ from hypothesis import strategies as st
 
 from pyrqlite._plan import footprint as footprint_module
 from pyrqlite._plan.footprint import Footprints, _recorder, reach
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
 from tests.support.properties import examples
 from tests.unit.plan.random_sql import Database, RandomSql, Sql

@@ -9,7 +9,7 @@ import apsw
 import pytest
 
 from pyrqlite._plan.pages import plan_pages
-from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
 
 TABLE = """

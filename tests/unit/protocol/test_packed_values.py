@@ -19,7 +19,7 @@ from pyrqlite._plan.packing.read import (
     names_query,
     unpack_columns,
 )
-from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
 
 

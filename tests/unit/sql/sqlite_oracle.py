@@ -9,7 +9,8 @@ from typing import Any
 import apsw
 import apsw.ext
 
-from pyrqlite._sql.schema import SCHEMA_QUERIES, Schema, schema_from_rows
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 
 
 class _Arguments(Exception):

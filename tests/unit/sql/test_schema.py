@@ -11,14 +11,8 @@ import apsw
 import pytest
 
 from pyrqlite._sql.functions import Source
-from pyrqlite._sql.schema import (
-    SCHEMA_QUERIES,
-    ForeignKey,
-    Schema,
-    Table,
-    Trigger,
-    schema_from_rows,
-)
+from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from tests.unit.sql.sqlite_oracle import schema_of
 
 DEFINITIONS = """

@@ -23,7 +23,7 @@ from pyrqlite._plan.access import UNKNOWN
 from pyrqlite._plan.driver_tables import VERSIONS, create
 from pyrqlite._plan.plan import access_of
 from pyrqlite._sql.parameters import bind
-from pyrqlite._sql.schema import SCHEMA_QUERIES, schema_from_rows
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, parse
 from pyrqlite.types import adapt
 
