@@ -17,7 +17,15 @@ from typing import Any
 from pyrqlite._forks import with_lock
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import ANYTHING, BUCKET_MASK, EVERYTHING, SCHEMA, Partition, Region
+from pyrqlite._plan.regions import (
+    ANYTHING,
+    BUCKET_MASK,
+    EVERYTHING,
+    SCHEMA,
+    Partition,
+    Region,
+    partition_range,
+)
 from pyrqlite._protocol.messages import Item, Result, dumps, item
 from pyrqlite._sql.layout import one_line
 
@@ -261,7 +269,7 @@ def changed_partitions(time: int, ranges: Mapping[str, str]) -> Item:
 def deleted_since_reservation(table: str, keys: range) -> Item:
     """Return the query whether a table with AUTOINCREMENT may have lost a row with one of these keys."""
     existence = Partition.by_existence(table)
-    first, last = existence.region(0).partition_range
+    first, last = partition_range(existence.region(0))
     names = map(str, (Region.sequence(table), existence.unspecified, first, last))
     return [_DELETED_SINCE, *names, keys.start, len(keys)]
 

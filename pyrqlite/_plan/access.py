@@ -7,11 +7,13 @@ by a key or a lookup (a foreign key, or a prefix of an index), also with joins.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
 from pyrqlite._plan.clauses import (
+    NULL,
     Cells,
     assigned_cells,
     has_subquery,
@@ -19,7 +21,7 @@ from pyrqlite._plan.clauses import (
     uses_implicit_rowid,
 )
 from pyrqlite._plan.cover_regions import MOST_KEYS, key_query, match_of
-from pyrqlite._plan.covers import Layout, NeedsServer, layouts_of
+from pyrqlite._plan.covers import Layout, NeedsServer, Picker, layouts_of, picker_of
 from pyrqlite._plan.footprint import Footprint, footprint
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Partition, Region, joint_bucket
 from pyrqlite._plan.terms import ScopeEntry, own_entries
@@ -71,6 +73,8 @@ class Access(NamedTuple):
         return self.read_set | regions
 
 
+# Takes all fields as one tuple, and a third of the time.
+_access: Callable[[tuple[object, ...]], Access] = partial(tuple.__new__, Access)
 # Finds a narrow access by the values of a statement; None if these values allow none.
 _Narrow = Callable[[Sequence[Value]], Access | None]
 
@@ -96,8 +100,6 @@ def bind_access(statement: Statement, plan: AccessPlan, rows: Sequence[Sequence[
     wide, narrow = plan
     if narrow is None:
         return wide
-    if len(rows) == 1:
-        return narrow(rows[0]) or wide
     if len(rows) > MOST_KEYS:
         if statement.verb != "INSERT":
             return wide
@@ -181,41 +183,51 @@ def _narrow(node: tree.Node, schema: Schema, found: Footprint, wide: Access) -> 
 # Writes
 
 
-def _entered(
-    lookups: Sequence[Partition], cells: Cells, values: Sequence[Value]
-) -> Iterator[Region]:
-    """Yield the regions that a row enters with new values. Without them it would be a phantom to a lookup."""
-    for lookup in lookups:
-        known = [each.value(values) for each in map(cells.get, lookup.names) if each is not None]
-        if None not in known:  # NULL equals nothing
-            region = lookup.region_of(known) if len(known) == len(lookup.names) else None
-            yield region or lookup.unspecified
+class _Entrance(NamedTuple):
+    """A partition that a row enters with new values. Without its region it would be a phantom to a lookup."""
+
+    partition: Partition
+    pick: Picker  # those of its values that the statement has
+    is_known: bool  # that is all
+
+
+def _entrance(partition: Partition, cells: Cells) -> _Entrance:
+    operands = [each for each in map(cells.get, partition.names) if each is not None]
+    return _Entrance(partition, picker_of(operands), len(operands) == len(partition.names))
+
+
+def _enter(regions: set[Region], entrances: Sequence[_Entrance], values: Sequence[Value]) -> None:
+    for lookup, pick, is_known in entrances:
+        if None not in (known := pick(values)):  # NULL equals nothing
+            regions.add((is_known and lookup.region_of(known)) or lookup.unspecified)
 
 
 def _narrow_insert(insert: tree.Insert, target: Layout, wide: Access) -> _Narrow | None:
     rows = inserted_rows(insert, target.table)
     if rows is None or uses_implicit_rowid(insert.returning, target.table):
         return None
-    key = target.by_key
+    key, has_rowid = target.by_key, target.table.rowid_column is not None
     whole, unspecified = Region.whole_table(target.name), Region.unspecified_rows(target.name)
-    keys = [[row[name] for name in key.names] if key else [] for row in rows]
+    keys = [picker_of([row[name] or NULL for name in key.names]) for row in rows] if key else []
+    entrances = [_entrance(lookup, row) for row in rows for lookup in target.lookups]
+    always, all_rows = frozenset({whole} if key else {whole, unspecified}), frozenset({whole})
+    tables, written = wide.tables, wide.written
 
     def narrow(values: Sequence[Value]) -> Access | None:
         # A duplicate needs no read set: the commit itself fails on it.
-        read_set, write_set, inserted = _NOTHING, {whole}, None
-        for row, operands in zip(rows, keys, strict=True):
-            given = [None if each is None else each.value(values) for each in operands]
-            if key is None:
-                write_set.add(unspecified)
-            elif given[0] is None and target.table.rowid_column is not None:
+        read_set, write_set, inserted = _NOTHING, {*always}, None
+        for pick in keys:
+            given = pick(values)
+            if given[0] is None and has_rowid:
                 # The key that SQLite makes depends on all others.
-                read_set, inserted = frozenset({whole}), target.name
+                read_set, inserted = all_rows, target.name
             else:
-                write_set.add(key.region_of(given) or unspecified)
-            write_set.update(_entered(target.lookups, row, values))
+                write_set.add((key and key.region_of(given)) or unspecified)
         if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
             return wide._replace(read_set=read_set)
-        return Access(read_set, frozenset(write_set), wide.tables, wide.written, inserted=inserted)
+        if entrances:
+            _enter(write_set, entrances, values)
+        return _access((read_set, frozenset(write_set), tables, written, None, (), inserted))
 
     names = {name for each in (key, *target.lookups) if each for name in each.names}
     operands = [row[name] for row in rows for name in names]
@@ -253,18 +265,23 @@ def _narrow_change(
         for name, each in zip(key.names, match.operands, strict=True)
         if len(each) == 1
     }
-    new_row = {**known, **cells}
-    unspecified = Region.unspecified_rows(target.name)
-    always = {Region.whole_table(target.name), *map(Region.vacated_keys, found.vacated)}
+    entrances = [_entrance(lookup, {**known, **cells}) for lookup in lookups]
+    unspecified, tables, written = key.unspecified, wide.tables, wide.written
+    always = frozenset({Region.whole_table(target.name), *map(Region.vacated_keys, found.vacated)})
+    is_delete = isinstance(write, tree.Delete)
 
     def narrow(values: Sequence[Value]) -> Access | None:
         if (buckets := match.buckets(values)) is None:
             return None
-        rows = frozenset(map(key.region, buckets))
-        write_set = rows.union(always, _entered(lookups, new_row, values))
-        if isinstance(write, tree.Delete):
-            write_set |= {*map(Partition.by_existence(target.name).region, buckets)}
-        return Access(rows | {unspecified}, write_set, wide.tables, wide.written)
+        read_set, write_set = {unspecified}, {*always}
+        for number in buckets:
+            read_set.add(region := key.region(number))
+            write_set.add(region)
+            if is_delete:
+                write_set.add(target.by_existence.region(number))
+        if entrances:
+            _enter(write_set, entrances, values)
+        return _access((frozenset(read_set), frozenset(write_set), tables, written, None, (), None))
 
     return narrow
 
@@ -286,8 +303,7 @@ def _narrow_query(
     def narrow(values: Sequence[Value]) -> Access | None:
         if (buckets := match.buckets(values)) is None:
             return None
-        rows = frozenset(map(match.partition.region, buckets))
-        keys = None
+        read_set, keys = unspecified.union(map(match.partition.region, buckets)), None
         if partitions:
             bound = bind_stored(
                 [each.value(values) for operands in match.operands for each in operands]
@@ -295,6 +311,6 @@ def _narrow_query(
             if bound.templates:
                 return None  # the server would take a text for a blob
             keys = item(text, bound.values)
-        return Access(rows | unspecified, _NOTHING, wide.tables, _NOTHING, keys, partitions)
+        return _access((read_set, _NOTHING, wide.tables, _NOTHING, keys, partitions, None))
 
     return narrow

@@ -220,6 +220,12 @@ class Layout:
         )
 
     @cached_property
+    def move(self) -> str:
+        """The statement that adds ?2 to the implicit rowid ?1."""
+        rowid = self.implicit_rowid
+        return f"UPDATE {quote_name(self.name)} SET {rowid} = ?1 + ?2 WHERE {rowid} = ?1"
+
+    @cached_property
     def insert(self) -> str:
         """The statement that stores a fetched row."""
         names, marks = ", ".join(map(quote_name, self.columns)), ",".join("?" * len(self.columns))

@@ -61,14 +61,18 @@ _READ = StatementKind.READ
 
 def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
     """Return the plan of a statement. All but SELECT and VALUES count as writes."""
-    return (ReadPlan if statement.kind is _READ else WritePlan).of(statement, schema)
+    kind = ReadPlan if statement.kind is _READ else WritePlan
+    if not statement.recurs:
+        return kind(statement, schema)
+    kept: ReadPlan | WritePlan = (schema or _NO_SCHEMA).keep(kind, statement, schema)
+    return kept
 
 
 def access_of(
     statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
 ) -> Access:
     """Return the access of a statement that runs once for each row of values."""
-    return bind_access(statement, plan(statement, schema).access, rows)
+    return plan(statement, schema).access_for(rows)
 
 
 @dataclass(eq=False)
@@ -185,6 +189,9 @@ class Plan:
 
     def access_for(self, rows: Sequence[Sequence[Value]]) -> Access:
         """Return the access for these rows of values."""
+        wide, narrow = self.access
+        if narrow is not None and len(rows) == 1:
+            return narrow(rows[0]) or wide
         return bind_access(self.statement, self.access, rows)
 
 

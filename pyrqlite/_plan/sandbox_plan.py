@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
@@ -18,7 +19,7 @@ from pyrqlite._plan.clauses import (
     inserted_rows,
     names_in,
 )
-from pyrqlite._plan.covers import Layout, NeedsServer, Row, layouts_of
+from pyrqlite._plan.covers import Layout, NeedsServer, Picker, Row, layouts_of, picker
 from pyrqlite._plan.footprint import Footprint, footprint, reach
 from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._plan.row_keys import inserted_columns
@@ -43,7 +44,7 @@ class Shows(enum.Enum):
     ROWS = enum.auto()
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class SandboxPlan:
     """A statement that can run in the sandbox."""
 
@@ -62,6 +63,8 @@ class SandboxPlan:
     # Its count of all changes is the server's, and is validated.
     counts_all: bool = False
     changed: Scan | None = None  # the rows of an UPDATE or DELETE
+    # The names and declared types of its result, from its first run on.
+    described: list[list[tuple[str, str]]] = field(default_factory=list)
 
     @cached_property
     def uses(self) -> frozenset[tuple[str, bool]]:
@@ -256,12 +259,14 @@ class Seed(NamedTuple):
     """What the rows of a plain query of one table can give to the sandbox."""
 
     scan: Scan
-    # Where its result has the columns of the layout; None if it lacks one.
-    row: Sequence[int] | None
-    key: Sequence[int] | None  # the same for the first key of the table
+    # Takes the columns of the layout from its result; None if it lacks one.
+    row: Picker | None
+    key: Picker | None  # the same for the first key of the table
     is_only_by_key: bool  # without a row, it shows that there is none with this key
-    # Where a fetched row has the columns of its result, if the query does no more than show these.
-    shown: Sequence[int] | None = None
+    # Takes the columns of its result from a fetched row, if the query does no more than show these.
+    shown: Picker | None = None
+    # What the whole row gives, if that is fetched with the query.
+    of_fetch: Seed | None = None
 
 
 def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
@@ -277,23 +282,24 @@ def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
     if not isinstance(source.relation, tree.Table) or source.relation.name.folded != layout.name:
         return None
     alias, names = (source.alias or source.relation.name).folded, list[str]()
+    of_fetch = Seed(scan, itemgetter(slice(None)), None, is_only_by_key=True)
     for each in select.columns:
         if isinstance(each, tree.Star):
             names += [fold(column.name) for column in layout.table.columns]
         elif column := column_of(each.value, layout.table, alias):
             names.append(fold(column.name))
         else:
-            return Seed(scan, None, None, is_only_by_key=False)  # it may be an aggregate
+            return Seed(scan, None, None, False, None, of_fetch)  # it may be an aggregate
 
-    def places(columns: Sequence[str]) -> list[int] | None:
-        return [*map(names.index, columns)] if {*columns} <= {*names} else None
+    def places(columns: Sequence[str]) -> Picker | None:
+        return picker(map(names.index, columns)) if {*columns} <= {*names} else None
 
     assert isinstance(query, tree.Query)
     key = places(layout.keys[0]) if layout.keys else None
     is_complete = _is_only_by_key(scan, select.where) and _keeps_first_row(query.limit)
     is_part = is_complete and not (select.having or query.order) and {*names} <= {*layout.columns}
-    shown = [*map(layout.columns.index, names)] if is_part else None
-    return Seed(scan, places(layout.columns), key, is_complete, shown)
+    shown = layout.picker(names) if is_part else None
+    return Seed(scan, places(layout.columns), key, is_complete, shown, of_fetch)
 
 
 def _keeps_first_row(limit: tree.Limit | None) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 import apsw
@@ -16,33 +15,37 @@ from pyrqlite.types import Value
 ClockReadings = dict[tuple[Value, ...], Value]
 
 
-@dataclass(slots=True)
 class Attempt:
     """One run of a statement. If covers are `missing`, it was undone, and the other fields mean nothing."""
 
-    plan: SandboxPlan
-    reserved: range  # keys of its target that no row has
-    readings: ClockReadings
-    missing: dict[Cover, None] = field(default_factory=dict)  # an ordered set
-    # The covers of the reserved keys that it has met.
-    free: dict[tuple[object, ...], None] = field(default_factory=dict)
-    columns: list[tuple[str, str]] = field(default_factory=list)  # names and declared types
-    rows: list[tuple[Any, ...]] = field(default_factory=list)
-    count: int = 0  # of changed rows, in all runs
-    changes: int = 0  # the same, in the last run
-    total_changes: int = 0  # with those of triggers and foreign keys
-    rowid: int | None = None  # of the last row that it has inserted, if that is a column
-    has_implicit_rowid: bool = False  # if it is not: the commit makes it
+    # These are rarely set.
     error: apsw.ConstraintError | None = None
-    # Tables whose rows may be in what it shows or writes.
-    read: set[str] = field(default_factory=set)
-    checked: set[str] = field(default_factory=set)  # tables that could only make it fail
-    refusal: str = ""  # why the server has to run it
-    with_automatic_keys: set[str] = field(default_factory=set)  # tables in which SQLite made a key
-    # Implicit ones, with their tables.
-    new_rowids: list[tuple[str, int]] = field(default_factory=list)
-    ticks: int = 0
-    shows_next_key: bool = False  # a new rowid of its target follows from the other rows
+    has_implicit_rowid = (
+        False  # its last new row has a rowid that is no column: the commit makes it
+    )
+    shows_next_key = False  # a new rowid of its target follows from the other rows
+    with_automatic_keys: frozenset[str] = frozenset()  # tables in which SQLite made a key
+    ticks = 0
+
+    def __init__(self, plan: SandboxPlan, reserved: range, readings: ClockReadings) -> None:
+        self.plan, self.readings = plan, readings
+        self.reserved = reserved  # keys of its target that no row has
+        self.missing: dict[Cover, None] = {}  # an ordered set
+        # The covers of the reserved keys that it has met.
+        self.free: dict[tuple[object, ...], None] = {}
+        self.rows: list[tuple[Any, ...]] = []
+        # The changed rows: of all runs, of the last one, and with those of triggers and foreign keys.
+        self.count = self.changes = self.total_changes = 0
+        self.rowid: int | None = None  # of the last row that it has inserted, if that is a column
+        self.read: set[str] = set()  # tables whose rows may be in what it shows or writes
+        self.checked: set[str] = set()  # tables that could only make it fail
+        self.refusal = ""  # why the server has to run it
+        self.new_rowids: list[tuple[str, int]] = []  # implicit ones, with their tables
+
+    @property
+    def columns(self) -> list[tuple[str, str]]:
+        """The names and declared types of its result."""
+        return self.plan.described[0] if self.plan.described else []
 
     @property
     def told(self) -> Sequence[tuple[Any, ...]]:

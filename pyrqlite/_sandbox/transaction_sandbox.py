@@ -33,6 +33,7 @@ from pyrqlite._sql.statement import Statement
 # A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
 _MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
 _NO_ROWID = -(2**63)
+_EXISTENCE = Shows.EXISTENCE
 _numbers = itertools.count()
 
 
@@ -68,6 +69,7 @@ class TransactionSandbox:
         self._parts = PartialCopy(schema, copy)
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
+        self._cursor = self._sqlite.cursor()  # for statements that do not run inside of others
         self._attempt: Attempt | None = None
         # So many tables were made, and prepared for writes, outside of a transaction.
         self._lasting_tables = self._lasting_hooks = 0
@@ -108,7 +110,7 @@ class TransactionSandbox:
     def reset(self) -> None:
         """Forget all rows. The tables and their hooks stay for the next transaction."""
         if self._sqlite.in_transaction:
-            self._sqlite.execute("ROLLBACK")
+            self._cursor.execute("ROLLBACK")
         self._definitions, self._lost = self._committed, ""
         counts = len(self._parts.made), len(self._definitions.hooked)
         if counts != (self._lasting_tables, self._lasting_hooks):
@@ -117,7 +119,7 @@ class TransactionSandbox:
         self._sandbox.loaded, self._savepoints = {}, []
         self._covers = LoadedCovers(self._sandbox, self._committed.schema, self._incomplete)
         self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
-        self._sqlite.execute("BEGIN")
+        self._cursor.execute("BEGIN")
 
     def enforce_foreign_keys(self, is_on: bool) -> None:
         """Turn foreign keys on or off until the next `reset`."""
@@ -210,7 +212,7 @@ class TransactionSandbox:
         attempt = Attempt(plan, reserved, readings)
         for values in rows if plan.scans else ():
             self._covers.look(attempt, plan.scans, values, attempt.read)
-        if attempt.missing and plan.shows is Shows.EXISTENCE and len(rows) == len(plan.scans) == 1:
+        if attempt.missing and plan.shows is _EXISTENCE and len(rows) == len(plan.scans) == 1:
             return attempt  # without its row, an UPDATE fires no hook
         if plan.target is not None and not attempt.refusal:
             self._write(attempt, rows)  # even with missing rows: its hooks may ask for more
@@ -222,19 +224,20 @@ class TransactionSandbox:
         return attempt
 
     def _write(self, attempt: Attempt, rows: Sequence[Row]) -> None:
-        sqlite = self._sqlite
-        sqlite.execute("SAVEPOINT attempt")
+        sqlite, execute = self._sqlite, self._cursor.execute
+        execute("SAVEPOINT attempt")
         sqlite.set_last_insert_rowid(_NO_ROWID)
         before = sqlite.total_changes()
         self._execute(attempt, rows)
         if not attempt.with_automatic_keys.isdisjoint(attempt.read):
             attempt.refusal = "a trigger reads rows whose keys the server makes"
         if attempt.missing or attempt.refusal or attempt.error:
-            sqlite.execute("ROLLBACK TO attempt; RELEASE attempt")
+            execute("ROLLBACK TO attempt; RELEASE attempt")
             return
-        sqlite.execute("RELEASE attempt")
+        execute("RELEASE attempt")
         # Only for a write that has succeeded does the commit find out whether its keys are still free.
-        self._covers.held |= attempt.free
+        if attempt.free:
+            self._covers.held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before
         if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
             target = attempt.plan.target
@@ -244,7 +247,8 @@ class TransactionSandbox:
             attempt.rowid = None if attempt.has_implicit_rowid else rowid
         if attempt.with_automatic_keys:
             self.mark_stale(dict.fromkeys(attempt.with_automatic_keys))
-        self._move_new_rows(attempt.new_rowids)
+        if attempt.new_rowids:
+            self._move_new_rows(attempt.new_rowids)
 
     def _execute(self, attempt: Attempt, rows: Sequence[Row]) -> None:
         plan = attempt.plan
@@ -256,10 +260,9 @@ class TransactionSandbox:
                 if attempt.count and plan.has_links:
                     self._covers.look(attempt, plan.scans, values, attempt.read)
                 try:
-                    if len(rows) == 1:
-                        attempt.columns, attempt.rows = self._sandbox.run(text, values)
-                    else:  # nobody asks for the columns
-                        attempt.rows += self._sqlite.execute(text, tuple(values))
+                    if not plan.described:
+                        plan.described.append(self._sandbox.describe(text, len(values)))
+                    attempt.rows += self._cursor.execute(text, values).fetchall()  # type: ignore[arg-type]
                 except apsw.ConstraintError as error:
                     # For the hooks, STRICT is checked early: also in a row that the server would skip.
                     if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:
@@ -291,12 +294,12 @@ class TransactionSandbox:
         """Give new rows implicit rowids that come after those of all rows on the server."""
         for name, rowid in rowids:
             layout = self._definitions.layouts[name]
-            column = layout.implicit_rowid
+            values = rowid, hooks.FIRST_NEW_ROWID + (1 << 61)
+            if not layout.table.triggers:
+                self._cursor.execute(layout.move, values)
+                continue
             with self._sandbox.without_actions(layout.table, needs_parents=False):
-                self._sqlite.execute(
-                    f"UPDATE {quote_name(name)} SET {column} = ?1 + ?2 WHERE {column} = ?1",
-                    (rowid, hooks.FIRST_NEW_ROWID + (1 << 61)),
-                )
+                self._cursor.execute(layout.move, values)
 
     # What SQLite calls. There is no attempt while rows are loaded.
 
@@ -332,7 +335,7 @@ class TransactionSandbox:
         elif any(each.fires_on("INSERT") for each in layout.table.triggers):
             self._refuse(f"the server makes the keys of {name}")
         else:
-            attempt.with_automatic_keys.add(name)
+            attempt.with_automatic_keys |= {name}
 
     def _on_new_rowid(self, name: Any, rowid: Any) -> None:
         if (attempt := self._attempt) is None:

@@ -20,17 +20,16 @@ from pyrqlite._database.send_write import (
     send_write,
 )
 from pyrqlite._database.session import Session
-from pyrqlite._database.write import check_all
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.read_set import SHOWN
 from pyrqlite._transaction.rowids import needs_reset, resolve_rowids
-from pyrqlite._transaction.steps import Step, Write, results_by_write
+from pyrqlite._transaction.steps import Step, Write
 from pyrqlite._transaction.validate import has_doubts, too_busy, validate
 from pyrqlite._transaction.workspace import Workspace
 from pyrqlite._transport.io import Flow
@@ -79,7 +78,7 @@ class Commit:
 
     @property
     def _has_doubts(self) -> bool:
-        return has_doubts(self._log, self._workspace, Reliance.SHOWN)
+        return has_doubts(self._log, self._workspace, SHOWN)
 
     def _validate(self, steps: Iterable[Step] = (), *, replays: bool = False) -> Flow[int]:
         return validate(self._session, self._log, self._workspace, steps, replays=replays)
@@ -96,7 +95,7 @@ class Commit:
         # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
         steps = [
             step
-            for step in read_set.steps(Reliance.SHOWN)
+            for step in read_set.steps(SHOWN)
             if step.is_repeatable
             and (step.access.tables or (step.is_local and step.binding))
             and (
@@ -136,7 +135,7 @@ class Commit:
         if others := [each.id for each in self._lock.tickets if each is not turn]:
             items.append(tickets.release(others))
         # Other transactions that read these regions conflict with this one.
-        shared = frozenset(filter(log.read_set.has_shown, log.write_set))
+        shared = log.read_set.shown_of(log.write_set)
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
         if asks_queue:
@@ -157,16 +156,16 @@ class Commit:
         """Send the writes and the statements for the queue, and return their results."""
         log = self._log
         answer = yield from self._send_writes(items)
-        failure = _failure_in(log.writes, answer.results)
-        if failure is not None:
+        if (error := first_error(answer.results)) is None:
+            resolve_rowids(log.writes, answer.results)
+            return answer.results
+        if (failure := _failure_in(log.writes, answer.results)) is not None:
             if isinstance(failure, ProgrammingError) or not isinstance(failure, OperationalError):
                 # A write of a pipeline has failed, perhaps since something that was read has changed.
                 yield from self._validate()
             raise failure
         raise_violation(answer.results[-1].error or "")
-        check_all(answer.results)
-        resolve_rowids(log.writes, answer.results)
-        return answer.results
+        raise error
 
     def _expected_definitions(self) -> Fingerprint | None:
         """Return what the commit asserts. It also finds out that others have begun to reserve keys."""
@@ -237,9 +236,13 @@ def _compare_counts(log: Log, results: Sequence[Result]) -> None:
     """Warn if the workspace has told another count than the commit had. An error would make programs repeat it."""
     if results[0].rows_affected < 0:
         return  # the answer was lost
-    for write, own in results_by_write(log.writes, results):
-        count = sum([result.rows_affected for result in own])
-        if write.is_local and write.rowcount not in (-1, count):
+    end = 0
+    for write in log.writes:
+        start, end = end, end + len(write.items)
+        count = results[start].rows_affected
+        if end - start > 1:
+            count = sum([result.rows_affected for result in results[start:end]])
+        if count != write.rowcount and write.is_local and write.rowcount != -1:
             warn(
                 f"the transaction is committed, but a write has changed {count} rows and its rowcount was "
                 f"{write.rowcount}: check the data. The statement: {write.statement}",
@@ -249,4 +252,4 @@ def _compare_counts(log: Log, results: Sequence[Result]) -> None:
 
 def needs_replay(log: Log) -> bool:
     """Return whether the commit has to run the transaction again, since regions may not cover what it has seen."""
-    return not all(step.is_ordinary for step in log.statements)
+    return not (log.is_ordinary or all(step.is_ordinary for step in log.statements))

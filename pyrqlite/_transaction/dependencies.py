@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from pyrqlite._plan.cover_regions import existence_of, regions_of
@@ -12,11 +12,13 @@ from pyrqlite._plan.regions import Region
 from pyrqlite._plan.sandbox_plan import Shows
 from pyrqlite._sql.schema import reachable
 from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._transaction.read_set import ASSUMED, SHOWN, WATCHED
 from pyrqlite._transaction.steps import CoverStep, Step
 
 if TYPE_CHECKING:
     from pyrqlite._sandbox.attempt import Attempt
+
+_EXISTENCE, _NOTHING = Shows.EXISTENCE, Shows.NOTHING
 
 
 class Dependencies:
@@ -36,14 +38,20 @@ class Dependencies:
 
     def watch(self, layout: Layout, step: CoverStep) -> None:
         """Have later requests ask whether the rows of a cover have changed."""
-        read_set, cover, schema = self._read_set, step.cover, self._log.schema.base
+        read_set, cover = self._read_set, step.cover
         step.regions = regions_of(layout, cover, step.rows)
-        read_set.add(step, step.regions, Reliance.SHOWN if step.is_shown else Reliance.WATCHED)
+        read_set.add(step, step.regions, SHOWN if step.is_shown else WATCHED)
         self._fetched.add(cover.table)
         if not step.rows:  # a key is free
-            read_set.rely_on(step, step.regions, Reliance.ASSUMED)
-        elif schema and schema.enforces_foreign_keys and cover.columns in layout.keys:
-            read_set.rely_on(step, existence_of(layout, cover), Reliance.ASSUMED)  # of a parent
+            read_set.rely_on(step, step.regions, ASSUMED)
+        elif self._may_be_parent(cover.table) and cover.columns in layout.keys:
+            read_set.rely_on(step, existence_of(layout, cover), ASSUMED)
+
+    def _may_be_parent(self, table: str) -> bool:
+        schema = self._log.schema.base
+        if schema is None or not schema.enforces_foreign_keys:
+            return False
+        return table in schema.references or self._log.changes_schema
 
     def add_loaded(self, step: CoverStep) -> None:
         """Record that the next result from its table may show this cover."""
@@ -59,8 +67,8 @@ class Dependencies:
     def record_result(self, step: Step, attempt: Attempt) -> None:
         """Have the commit validate what a result rests on."""
         assert step.binding is not None
-        step.binding.tables = frozenset(attempt.read | attempt.checked)
-        if existence := self._existence(step, attempt):
+        step.binding.tables = attempt.read | attempt.checked
+        if attempt.plan.shows is _EXISTENCE and (existence := self._existence(step, attempt)):
             self._rely_on(step, existence)
         elif tables := self._shown_tables(step, attempt):
             self._show(step, tables)
@@ -72,7 +80,7 @@ class Dependencies:
         if not plan.is_direct or plan.may_replace or len(attempt.read) > 1:
             for layout in plan.written:
                 self.add_sources(layout.name, attempt.read)
-                if layout is not plan.target or plan.shows is not Shows.EXISTENCE:
+                if layout is not plan.target or plan.shows is not _EXISTENCE:
                     self._with_uncertain_keys.add(layout.name)
 
     def show_undone(self, step: Step) -> None:
@@ -87,15 +95,17 @@ class Dependencies:
     def _shown_tables(self, step: Step, attempt: Attempt) -> list[str]:
         if attempt.error is not None or (step.is_undone and attempt.plan.target):
             return self._with_sources(attempt.read | attempt.checked)
-        is_blind = attempt.plan.shows is Shows.NOTHING and not attempt.shows_next_key
+        is_blind = attempt.plan.shows is _NOTHING and not attempt.shows_next_key
         return [] if is_blind else self._with_sources(attempt.read)
 
     def _with_sources(self, tables: Iterable[str]) -> list[str]:
+        if not self._sources:
+            return [*tables]
         return reachable(tables, lambda table: self._sources.get(table, ()))
 
     def _existence(self, step: Step, attempt: Attempt) -> set[Region] | None:
         """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
-        if attempt.plan.shows is not Shows.EXISTENCE or attempt.error or step.is_undone:
+        if attempt.plan.shows is not _EXISTENCE or attempt.error or step.is_undone:
             return None
         if self._log.changes_schema:  # others do not note the values of a new unique index
             return None
@@ -117,18 +127,18 @@ class Dependencies:
             self._shown.add(table)
             for cover in self._unshown.pop(table, ()):
                 cover.is_shown = True
-                self._read_set.rely_on(cover, cover.regions, Reliance.SHOWN)
+                self._read_set.rely_on(cover, cover.regions, SHOWN)
                 self._rely_on(step, ())
 
-    def _rely_on(self, step: Step, regions: Iterable[Region]) -> None:
+    def _rely_on(self, step: Step, regions: Collection[Region]) -> None:
         step.time = self._read_set.time or 0
-        self._read_set.rely_on(step, regions, Reliance.SHOWN)
+        self._read_set.rely_on(step, regions, SHOWN)
 
     def shows_doubted(
         self, step: Step, attempt: Attempt, covers: Mapping[Cover, CoverStep]
     ) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
-        if not (doubted := self._read_set.doubted(Reliance.WATCHED)):
+        if not self._read_set.has_doubts(WATCHED):
             return False
         scan, rows = attempt.plan.changed, step.binding.rows if step.binding else ()
         if len(rows) == 1 and scan and self._existence(step, attempt):
@@ -136,4 +146,7 @@ class Dependencies:
             if cover is not None and cover in covers and covers[cover].rows:
                 return self._read_set.is_doubted(covers[cover])
         tables = self._shown_tables(step, attempt)
-        return any(type(each) is CoverStep and each.cover.table in tables for each in doubted)
+        return any(
+            type(each) is CoverStep and each.cover.table in tables
+            for each in self._read_set.doubted(WATCHED)
+        )

@@ -14,7 +14,6 @@ from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.provisional import ColumnName, provisional_columns
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
-from pyrqlite._plan.sandbox_plan import Seed
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._transaction.deferred_copies import DeferredCopies
@@ -29,6 +28,8 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingErr
 _MOST_READ_ONLY_STEPS = 20_000
 # A larger result is replaced by its digest at once, unless it is in a file.
 _MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
+_SMALL_ROW = 256  # bytes
+_NO_REGIONS = frozenset[Region]()
 _SERIALIZABLE = Isolation.SERIALIZABLE
 
 
@@ -68,6 +69,8 @@ class Log:
         # The last of `writes` that is DDL, and whether there is one.
         self.last_ddl: Write | None = None
         self.changes_schema = False
+        # All steps were ordinary, also those that do not count any more.
+        self.is_ordinary = True
         # A node that may lack a write has answered a read.
         self.has_read_follower = False
         # One of `writes` is neither DDL nor a write of rows.
@@ -129,10 +132,12 @@ class Log:
 
     def add_read(self, step: Step, keys: Sequence[Row] = (), *, is_partial: bool = False) -> None:
         """Append a read that the server has answered. See `add_result`."""
-        step.is_ordinary &= not self.changes_schema
+        if self.changes_schema or not step.is_ordinary:
+            step.is_ordinary, self.is_ordinary = False, False
         self.steps.append(step)
         self.add_result(step, keys, is_wide=step.is_error, is_partial=is_partial)
-        self._compact()
+        if len(self.steps) > _MOST_READ_ONLY_STEPS:
+            self._compact()
 
     def add_error(self, step: Step, error: DatabaseError) -> None:
         """Append a statement that has failed on the server. The cause is the schema, or any row."""
@@ -162,6 +167,7 @@ class Log:
             self._volatile_tables |= access.written - {write.steady_table}
         self.writes.append(write)
         self.has_used_data = True
+        self.is_ordinary &= write.is_ordinary
         if write.definition is not None:
             self.last_ddl, self.changes_schema = write, True
         elif not write.is_dml:
@@ -183,10 +189,6 @@ class Log:
     def assume(self, step: Step, regions: Collection[Region]) -> None:
         """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
         self.read_set.add(step, regions, ASSUMED)
-
-    def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
-        """Keep the rows of a plain read for the workspace. They have about so many bytes."""
-        self.seeds.add(seed, values, rows, read, size)
 
     def defer(self, write: Write) -> None:
         """Leave the next write out of dry runs."""
@@ -275,7 +277,7 @@ class Log:
         were, as at READ COMMITTED.
         """
         self._keep_rows(step)
-        access, before = step.access, frozenset[Region]()
+        access, before = step.access, _NO_REGIONS
         if step.follows_writes:
             self._followed_writes = len(self.writes)
             if not all(map(is_catalog, access.tables)):
@@ -291,7 +293,8 @@ class Log:
         elif is_wide:
             regions = before | access.wide
         else:
-            regions = before | (access.with_keys(keys) if keys else access.read_set)
+            regions = access.with_keys(keys) if keys else access.read_set
+            regions = regions | before if before else regions
         if access.keys is not None and (is_partial or is_wide):
             step.access = access._replace(keys=None)
         if step.follows_writes:
@@ -301,7 +304,9 @@ class Log:
         self.read_set.add(step, regions, SHOWN)
 
     def _keep_rows(self, step: Step) -> None:
-        """A digest takes as long as the read, and is seldom compared. So the latest result waits for it."""
+        """A digest takes as long as the read, and is seldom compared. So small rows and the latest wait for it."""
+        if type(step.told) is list and len(step.told) <= 1 and 0 < step.size <= _SMALL_ROW:
+            return
         if self._unsealed is not None:
             self._unsealed.seal()
         self._unsealed = step

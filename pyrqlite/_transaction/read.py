@@ -10,20 +10,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import filterfalse
 
 from pyrqlite._database import versions
 from pyrqlite._database.dry_run import DryRun
-from pyrqlite._database.mode import Isolation
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.read import decode, read, read_plain, read_rows, send_read
-from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, access_of_key_check
 from pyrqlite._plan.covers import Cover, NeedsServer, Row
 from pyrqlite._plan.packing.read import SpooledRows, check_texts, unpack_spooled
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.regions import ANYTHING
+from pyrqlite._plan.regions import ANYTHING, is_unspecified_rows
+from pyrqlite._plan.sandbox_plan import Seed
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
@@ -39,11 +39,14 @@ from pyrqlite._transaction.fetch import (
     send_as_one,
 )
 from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.read_set import VersionProbe
 from pyrqlite._transaction.sandboxed import read_locally
 from pyrqlite._transaction.steps import Step
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, OperationalError
+
+_AT_LEADER = RequestKind.READ
 
 
 def read_in(
@@ -75,40 +78,50 @@ class _Read:
 
     def __init__(self, session: Session, transaction: Transaction, prepared: Prepared) -> None:
         self._session, self._transaction, self._prepared = session, transaction, prepared
-        self._log, plan = transaction.log, prepared.completed
-        self._query = Query(prepared.original, prepared.statement, prepared.values)
-        self._access = plan.access_for(prepared.given)
-        self._is_serializable = self._log.isolation is Isolation.SERIALIZABLE
+        self._log = log = transaction.log
+        plan = prepared.completed
+        assert type(plan) is ReadPlan
+        self._access = access = plan.access_for(prepared.given)
         # The commit validates it. FOR UPDATE prevents a lost update at READ COMMITTED too.
-        self._is_logged = self._is_serializable or prepared.original.locks
+        self._is_logged = log.is_serializable or prepared.original.locks
         # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
-        self._seed = plan.seed if self._is_serializable and isinstance(plan, ReadPlan) else None
+        self._seed = plan.seed if log.is_serializable else None
         self._cover: Cover | None = None
-        if self._seed is not None and self._seed.row is None:
-            self._cover = self._seed.scan.only_cover(prepared.given[0])
         self._fetched: Sequence[Row] = ()
-        # What is read together with the query. After the clock comes the query for the keys of the rows that it
-        # meets, if its condition does not name them.
-        self._lead = SqlRequest()
-        self._lead.add(versions.CLOCK)
-        self._keys = None if self._access.keys is None else self._lead.add(self._access.keys)
+        # What is read together with the query, and the places of the parts. After the clock comes the query for
+        # the keys of the rows that it meets, if its condition does not name them.
+        self._lead: list[Item] = [versions.CLOCK]
+        self._keys = None if access.keys is None else self._add(access.keys)
         # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
-        is_count = self._is_logged and isinstance(plan, ReadPlan) and plan.counts_objects
-        self._objects = self._lead.add(SCHEMA_QUERIES[0]) if is_count else None
+        is_count = plan.counts_objects and self._is_logged
+        self._objects = self._add(SCHEMA_QUERIES[0]) if is_count else None
         self._row: int | None = None
+
+    def _add(self, statement: Item) -> int:
+        self._lead.append(statement)
+        return len(self._lead) - 1
+
+    @property
+    def _query(self) -> Query:
+        prepared = self._prepared
+        return Query(prepared.original, prepared.statement, prepared.values)
 
     def run(self, options: CallOptions) -> Flow[Outcome]:
         """Return its rows, and add them or its error to the log."""
-        transaction, prepared = self._transaction, self._prepared
+        transaction, prepared, read_set = self._transaction, self._prepared, self._access.read_set
         if prepared.original.locks:
-            # All readers of a table share these regions. Those of other rows need not wait.
-            shared = {each for each in self._access.read_set if each.is_unspecified_rows}
-            yield from transaction.lock.acquire_rows(self._access.read_set - shared)
-        if not self._log.has_changed(self._access.read_set):
+            # All readers of a table share some regions. Those of other rows need not wait.
+            yield from transaction.lock.acquire_rows(
+                frozenset(filterfalse(is_unspecified_rows, read_set))
+            )
+        if not self._log.has_changed(read_set):
             outcome = yield from self._ask_server(options)
             if outcome is not None:
                 return outcome
-        self._is_logged |= validates_own_rows(self._log) or prepared.completed.shows_implicit_rowid
+        if not self._is_logged:
+            self._is_logged = (
+                validates_own_rows(self._log) or prepared.completed.shows_implicit_rowid
+            )
         try:
             return (yield from self._in_sandbox(options))
         except NeedsServer as reason:
@@ -117,11 +130,19 @@ class _Read:
 
     def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
         """Return the rows of a plain read; None if that could miss a write of the transaction."""
-        log, access, snapshot = self._log, self._access, self._new_snapshot()
+        session, log, access, snapshot = (
+            self._session,
+            self._log,
+            self._access,
+            self._new_snapshot(),
+        )
+        sent, probe = _before_stored(session, self._transaction, options, snapshot)
         try:
-            outcome = yield from _read_stored(
-                self._session, self._transaction, self._read, self._query, options, snapshot
-            )
+            try:
+                outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
+                outcome = outcome or (yield from read(session, self._query, sent, snapshot))
+            finally:
+                _after_stored(session, log, sent, snapshot, probe)
         except DatabaseError as error:
             # The transaction may have replaced the value that the query fails for.
             if snapshot.answered and log.has_changed(access.wide):
@@ -134,20 +155,21 @@ class _Read:
                 return None
         if self._is_logged:
             step = self._add_step(outcome, snapshot, options, follows_writes=False)
-            self._sow(outcome, snapshot, step)
+            if self._seed is not None:
+                self._sow(self._seed, outcome, snapshot, step)
         return outcome
 
     def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
         prepared = self._prepared
-        if self._keys is not None and prepared.original.locks and not self._is_serializable:
+        if self._keys is not None and prepared.original.locks and not self._log.is_serializable:
             raise NeedsServer("it locks rows that it does not find by their keys")
         outcome = yield from read_locally(self._transaction, prepared, self._access, options)
-        if self._is_logged and not self._is_serializable:
+        if self._is_logged and not self._log.is_serializable:
             self._add_step(outcome, Snapshot(), options, follows_writes=True)
         return outcome
 
     def _in_dry_run(self, options: CallOptions) -> Flow[Outcome]:
-        snapshot = Snapshot(self._lead.items[: self._row] if self._is_logged else ())
+        snapshot = Snapshot(self._lead[: self._row] if self._is_logged else ())
         run, spools = partial(_after_writes, self._transaction), options.batch_rows > 0
         try:
             outcome = yield from read_rows(self._session, self._query, run, snapshot, spools=spools)
@@ -159,60 +181,56 @@ class _Read:
         return outcome
 
     def _new_snapshot(self) -> Snapshot:
-        has_written = bool(self._log.writes)
-        if not (self._is_logged or (self._keys is not None and has_written)):
+        log, database, seed = self._log, self._session.database, self._seed
+        if not (self._is_logged or (self._keys is not None and log.writes)):
             return Snapshot()
         allows_local = (
-            self._is_serializable
-            and not has_written
+            database.local is not None
+            and log.is_serializable
+            and not log.writes
             and not self._transaction.lock.is_taken  # else it must see the last holder's writes
             and ANYTHING not in self._access.read_set
         )
-        fetches = []
-        if self._seed is not None and self._cover is not None:
-            layout, capabilities = self._seed.scan.layout, self._session.database.capabilities
-            fetches.append(fetch_item(layout, self._cover, IN_PASSING, capabilities))
-            self._row = self._lead.add(fetches[0])
-        return Snapshot(self._lead.items, self._access if allows_local else None, fetches)
-
-    def _read(
-        self, session: Session, query: Query, options: CallOptions, snapshot: Snapshot
-    ) -> Flow[Outcome]:
-        """Do the same as `read`. If the snapshot fetches the whole row, the server need not run the query too."""
-        database = session.database
-        is_at_leader = options.read_kind.led and not (database.local or options.at_least)
-        # Only with a version table does the clock tell the version of the schema.
-        if self._cover and is_at_leader and database.clock.latest:
-            width = database.width(hash(query.statement.text))
-            try:
-                if not width.needs_own_query and (
-                    found := (yield from self._from_fetch(options, snapshot))
-                ):
-                    return found
-            except NeedsServer:
-                width.needs_own_query = True
-        return (yield from read(session, query, options, snapshot))
+        access = self._access if allows_local else None
+        if seed is not None and seed.row is None:
+            self._cover = seed.scan.only_cover(self._prepared.given[0])
+        if seed is None or self._cover is None:
+            return Snapshot(self._lead, access)
+        fetch = fetch_item(seed.scan.layout, self._cover, IN_PASSING, database.capabilities)
+        self._row = self._add(fetch)
+        return Snapshot(self._lead, access, (fetch,))
 
     def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
-        """Return the result as a part of the fetched row; None if it may be more. Raises NeedsServer."""
-        seed, cover, plan, row = self._seed, self._cover, self._prepared.completed, self._row
-        if not (
-            seed and seed.shown and cover and row and isinstance(plan, ReadPlan) and plan.columns
-        ):
+        """Return the result as a part of the fetched row; None if the server has to run the query too."""
+        session, seed, cover, row = self._session, self._seed, self._cover, self._row
+        database, plan = session.database, self._prepared.completed
+        assert type(plan) is ReadPlan
+        # Only with a version table does the clock tell the version of the schema.
+        is_at_leader = options.read_kind.led and not (database.local or options.at_least)
+        if not (seed and seed.shown and cover and row and is_at_leader and database.clock.latest):
             return None
-        send = partial(send_read, self._session, options)
-        yield from snapshot.send(partial(send_as_one, send) if self._keys is None else send, ())
-        clock = snapshot.results[0]
-        if clock.error is not None or clock.values[0][1] != plan.columns.schema_version:
+        width, columns = database.width(hash(self._prepared.statement.text)), plan.columns
+        if width.needs_own_query or columns is None:
             return None
-        self._fetched = fetched_rows(cover, snapshot.results[row])
-        snapshot.answered = [(snapshot.items[row], snapshot.results[row])]
-        rows = [tuple([each[place] for place in seed.shown]) for each in self._fetched]
-        return Outcome(plan.columns.described, rows, len(rows))
+        send = partial(send_read, session, options)
+        answer = yield from (
+            send(snapshot.items) if self._keys else send_as_one(send, snapshot.items)
+        )
+        results = snapshot.results = answer.results
+        if results[0].error is not None or results[0].values[0][1] != columns.schema_version:
+            return None
+        try:
+            self._fetched = fetched_rows(cover, results[row])
+        except NeedsServer:
+            width.needs_own_query = True
+            return None
+        snapshot.answered = [(snapshot.items[row], results[row])]
+        rows = [tuple(seed.shown(self._fetched[0]))] if self._fetched else []
+        return Outcome(columns.described, rows, len(rows))
 
-    def _sow(self, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
+    def _sow(self, seed: Seed, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
         """Keep the rows for a later write."""
-        if (seed := self._seed) is None or type(outcome.rows) is SpooledRows:
+        if type(outcome.rows) is SpooledRows:
             return
         rows: Sequence[Row] = outcome.rows
         if self._session.has_text_factory:
@@ -221,12 +239,13 @@ class _Read:
             except OperationalError:
                 return  # the sandbox cannot hold them
         size = step.size
-        if self._cover is not None and self._row is not None:
+        if self._fetched and seed.of_fetch:  # the step has their size
+            seed, rows = seed.of_fetch, self._fetched
+        elif self._cover is not None and self._row is not None and seed.of_fetch:
             with suppress(NeedsServer):
-                rows = self._fetched or fetched_rows(self._cover, snapshot.results[self._row])
-                seed = seed._replace(row=range(len(seed.scan.layout.columns)), is_only_by_key=True)
-                size = size_of(rows)
-        self._log.add_seed(seed, self._prepared.given[0], rows, step, size)
+                rows = fetched_rows(self._cover, snapshot.results[self._row])
+                seed, size = seed.of_fetch, size_of(rows)
+        self._log.seeds.add(seed, self._prepared.given[0], rows, step, size)
 
     def _add_step(
         self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool
@@ -234,14 +253,9 @@ class _Read:
         """Add the result to the log. Without results in the snapshot, the sandbox has given it."""
         database, log, prepared = self._session.database, self._log, self._prepared
         access, completed, results = self._access, prepared.completed, snapshot.results
-        long_reals = not database.capabilities.has_exact_json_reals
-        plan, width = ReadPlan.of(prepared.statement, prepared.schema), len(outcome.columns or ())
-        is_volatile = (
-            completed.is_volatile
-            or (not options.freeze and bool(plan.calls.all))
-            or (follows_writes and log.shows_volatile(access))
-        )
-        items = [item(plan.repetition(width, long_reals), prepared.values)]
+        plan, width = completed.variant(prepared.statement), len(outcome.columns or ())
+        assert type(plan) is ReadPlan
+        repetition = plan.repetition(width, not database.capabilities.has_exact_json_reals)
         read_again = partial(_repeated_rows, width)
         if self._objects is not None:
             objects = _user_objects(results[self._objects])
@@ -249,23 +263,30 @@ class _Read:
         step = Step(
             prepared.original.text,
             access,
-            [*self._lead.items[1 : self._row], *items],
+            [*self._lead[1 : self._row], item(repetition, prepared.values)],
             read_again,
             outcome.rows,
             database.clock.read(results[0]) if results else log.read_set.latest,
             follows_writes,
-            is_ordered=plan.is_ordered,
-            size=size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows),
-            is_repeatable=not is_volatile,
-            is_ordinary=completed.is_ordinary,
         )
-        is_by_key = self._keys is None and access.read_set != access.wide
-        is_whole = prepared.original.locks or is_by_key or completed.shows_implicit_rowid
+        step.is_ordered, step.is_ordinary = plan.is_ordered, completed.is_ordinary
+        step.size = size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows)
+        step.is_repeatable = not (
+            completed.is_volatile
+            or (not options.freeze and plan.calls.all)
+            or (follows_writes and log.shows_volatile(access))
+        )
         keys = results[self._keys].values if results and self._keys is not None else ()
-        log.add_read(step, keys, is_partial=not (self._is_serializable or is_whole))
+        log.add_read(step, keys, is_partial=not (log.is_serializable or self._is_whole()))
         if snapshot.times is not None:
             log.read_set.add_file_versions(snapshot.times)
         return step
+
+    def _is_whole(self) -> bool:
+        """Return whether all of its result is validated, even at READ COMMITTED."""
+        prepared, access = self._prepared, self._access
+        is_by_key = self._keys is None and access.read_set != access.wide
+        return prepared.original.locks or is_by_key or prepared.completed.shows_implicit_rowid
 
     def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
         if self._is_logged and any(result.error for _, result in snapshot.answered):
@@ -273,34 +294,34 @@ class _Read:
             self._log.add_error(step, error)
 
 
-def _read_stored(
-    session: Session,
-    transaction: Transaction,
-    reader: Callable[[Session, Query, CallOptions, Snapshot], Flow[Outcome]],
-    query: Query,
-    options: CallOptions,
-    snapshot: Snapshot,
-) -> Flow[Outcome]:
-    """Run a query without the writes of the transaction."""
-    log, count = transaction.log, len(snapshot.items)
-    is_local = options.allows_local and session.database.local is not None
-    if session.has_conflicted and (is_local or options.read_kind is not RequestKind.READ):
-        # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
-        level = "weak" if log.has_used_data else "strong"
-        options = options.replace(level=level, freshness=None, freshness_strict=False)
-    probe = transaction.probe() if count else None
+def _before_stored(
+    session: Session, transaction: Transaction, options: CallOptions, snapshot: Snapshot
+) -> tuple[CallOptions, VersionProbe | None]:
+    """Prepare a query without the writes of the transaction. Return its options, and the probe in its snapshot."""
+    if session.has_conflicted:
+        is_local = options.allows_local and session.database.local is not None
+        if is_local or options.read_kind is not _AT_LEADER:
+            # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
+            level = "weak" if transaction.log.has_used_data else "strong"
+            options = options.replace(level=level, freshness=None, freshness_strict=False)
+    probe = transaction.probe() if snapshot.items else None
     if probe is not None:
         snapshot.items = [*snapshot.items, probe.item]
-    try:
-        return (yield from reader(session, query, options, snapshot))
-    finally:
-        if snapshot.answered and not options.read_kind.led:
-            log.mark_follower_read()
-        if count and snapshot.results:
-            # A local file answers no probe.
-            probed = snapshot.results[count] if snapshot.answered and probe else None
-            is_of_leader = bool(snapshot.answered) and options.read_kind is RequestKind.READ
-            take_probe(session, log, snapshot.results[0], probe, probed, is_of_leader=is_of_leader)
+    return options, probe
+
+
+def _after_stored(
+    session: Session, log: Log, options: CallOptions, snapshot: Snapshot, probe: VersionProbe | None
+) -> None:
+    """Take what the answer to such a query has told in passing."""
+    results, is_answered = snapshot.results, bool(snapshot.answered)
+    if is_answered and not options.read_kind.led:
+        log.mark_follower_read()
+    if snapshot.items and results:
+        # A local file answers no probe.
+        probed = results[len(snapshot.items) - 1] if is_answered and probe else None
+        is_of_leader = is_answered and options.read_kind is _AT_LEADER
+        take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
 
 
 def _repeated_rows(width: int, results: Sequence[Result]) -> Told:
@@ -333,9 +354,11 @@ def read_plain_in(
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)
     else:
-        outcome = yield from _read_stored(
-            session, transaction, read_plain, query, options, snapshot
-        )
+        options, probe = _before_stored(session, transaction, options, snapshot)
+        try:
+            outcome = yield from read_plain(session, query, options, snapshot)
+        finally:
+            _after_stored(session, transaction.log, options, snapshot, probe)
     if access is not None:
         transaction.log.add_read(_answer_in(session, prepared, access, snapshot, is_changed))
     return outcome
@@ -343,7 +366,7 @@ def read_plain_in(
 
 def _access_of_plain(log: Log, statement: Statement, schema: Schema | None) -> Access | None:
     """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
-    if log.isolation is not Isolation.SERIALIZABLE:
+    if not log.is_serializable:
         return None
     if shows_schema(statement):
         return ONLY_SCHEMA

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from pyrqlite import _clock
 from pyrqlite._database import versions
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
+from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region, partition_range
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._transaction.steps import CoverStep, Step
 
@@ -225,7 +225,7 @@ class ReadSet:
             query = versions.changed_regions(since, [*self._regions])
         else:
             self._index()
-            self._partitions.update(region.partition_range for region in self._new_regions)
+            self._partitions.update(map(partition_range, self._new_regions))
             self._new_regions.clear()
             query = versions.changed_partitions(since, self._partitions)
         return VersionProbe(query, self._additions, self.latest)

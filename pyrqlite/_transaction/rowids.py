@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from itertools import islice
 
 from pyrqlite._plan.counts import NO_ROWID
+from pyrqlite._plan.regions import EVERYTHING
 from pyrqlite._protocol.messages import Result
-from pyrqlite._transaction.steps import Write, results_by_write
+from pyrqlite._transaction.steps import Write
 
 
 def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
@@ -24,7 +25,7 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
         return
     pending.appended_table = table
     for write in islice(reversed(writes), 1, None):
-        if write.changes_schema or not write.has_known_tables or table in write.access.written:
+        if table in (written := write.access.written) or EVERYTHING in written:  # also DDL
             earlier = write.rowid
             if earlier and earlier.appended_table == table and earlier.value is not None:
                 pending.resolve(earlier.value + count)
@@ -33,7 +34,10 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
 
 def needs_reset(writes: Sequence[Write]) -> bool:
     """Return whether a commit has to begin with `set_rowid`, for `resolve_rowids`."""
-    return any(write.rowid is not None and write.rowid.is_ambiguous for write in writes)
+    for write in writes:  # noqa: SIM110
+        if write.rowid is not None and write.rowid.is_ambiguous:
+            return True
+    return False
 
 
 def resolve_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
@@ -41,13 +45,16 @@ def resolve_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
     if results[0].rows_affected < 0:
         return  # the answer was lost
     before: int | None = NO_ROWID
-    for write, own in results_by_write(writes, results):
-        pending, rowid = write.rowid, own[-1].last_insert_id
+    end = 0
+    for write in writes:
+        start, end = end, end + len(write.items)
+        pending, rowid = write.rowid, results[end - 1].last_insert_id
         if pending is not None and not pending.is_known and rowid is not None:
-            is_counted = any(result.rows_affected for result in own)
             if rowid == NO_ROWID:
                 pending.resolve(None)
-            elif not pending.is_ambiguous and (is_counted or write.has_result):
+            elif not pending.is_ambiguous and (
+                write.has_result or any(result.rows_affected for result in results[start:end])
+            ):
                 pending.resolve(rowid)
             elif not pending.is_ambiguous:
                 pending.resolve(None)

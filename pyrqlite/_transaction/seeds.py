@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from pyrqlite._plan.covers import Cover, Row
 from pyrqlite._plan.sandbox_plan import Seed
@@ -14,7 +14,8 @@ from pyrqlite._transaction.steps import Step
 _MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
 
 
-class SeedRows(NamedTuple):
+@dataclass(slots=True)
+class SeedRows:
     """The rows of a cover. They hold as long as the read that has brought them holds with its first time."""
 
     rows: Sequence[Row]
@@ -22,11 +23,8 @@ class SeedRows(NamedTuple):
     time: int
 
 
-class _SeedRead(NamedTuple):
-    seed: Seed
-    values: Row
-    found: SeedRows
-    size: int
+# A seed, the values of its query, the rows that it has found, and their bytes.
+_SeedRead = tuple[Seed, Row, SeedRows, int]
 
 
 class Seeds:
@@ -45,20 +43,20 @@ class Seeds:
         if size > _MOST_BYTES:
             return
         found = SeedRows(rows[:_MOST_ROWS], read, read.time)
-        self._reads.append(_SeedRead(seed, values, found, size))
+        self._reads.append((seed, values, found, size))
         self._rows += len(found.rows) or 1
         self._bytes += size
         if self._bytes + self._known_bytes > _MOST_BYTES:
             self._known, self._siblings, self._known_bytes = {}, {}, 0
         while self._rows > _MOST_ROWS or self._bytes > _MOST_BYTES:
-            oldest = self._reads.popleft()
-            self._rows -= len(oldest.found.rows) or 1
-            self._bytes -= oldest.size
+            _, _, oldest, size = self._reads.popleft()
+            self._rows -= len(oldest.rows) or 1
+            self._bytes -= size
 
     def get(self, cover: Cover) -> SeedRows | None:
         """Return the rows of a cover, if a read has brought them."""
         while self._reads:
-            self._index(self._reads.popleft())
+            self._index(*self._reads.popleft())
         self._known_bytes += self._bytes
         self._rows = self._bytes = 0
         return self._known.get(cover)
@@ -74,17 +72,18 @@ class Seeds:
                 found.append(each)
         return found
 
-    def _index(self, read: _SeedRead) -> None:
-        seed, found, layout = read.seed, read.found, read.seed.scan.layout
+    def _index(self, seed: Seed, values: Row, found: SeedRows, _size: int) -> None:
+        layout = seed.scan.layout
         if not found.rows:
-            if seed.is_only_by_key and (cover := seed.scan.only_cover(read.values)):
+            if seed.is_only_by_key and (cover := seed.scan.only_cover(values)):
                 self._known[cover] = found
         elif seed.row is not None:
             for shown in found.rows:
-                row = tuple([shown[place] for place in seed.row])
+                row = tuple(seed.row(shown))
                 alone = SeedRows([row], found.read, found.time)
-                self._known.update(dict.fromkeys(layout.covers_of(row), alone))
+                for cover in layout.covers_of(row):
+                    self._known[cover] = alone
         elif seed.key is not None:
-            keys = (tuple([shown[place] for place in seed.key]) for shown in found.rows)
+            keys = map(tuple, map(seed.key, found.rows))
             covers = [Cover(layout.name, layout.keys[0], key) for key in keys if None not in key]
             self._siblings.update(dict.fromkeys(covers, covers))

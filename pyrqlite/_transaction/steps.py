@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
@@ -221,13 +221,3 @@ class SavepointStep(NamedTuple):
     def sql(self) -> str:
         """The statement that repeats it."""
         return f"{self.verb} {quote_name(self.name)}"
-
-
-def results_by_write(
-    writes: Iterable[Write], results: Sequence[Result]
-) -> Iterator[tuple[Write, Sequence[Result]]]:
-    """Yield each write with its own results, from a request that begins with the statements of these writes."""
-    end = 0
-    for write in writes:
-        start, end = end, end + len(write.items)
-        yield write, results[start:end]

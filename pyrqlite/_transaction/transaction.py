@@ -26,7 +26,7 @@ from pyrqlite._forks import cached_property
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._plan.regions import Region
+from pyrqlite._plan.regions import is_unspecified_rows
 from pyrqlite._plan.syntax import only_adds
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.schema import Schema
@@ -221,7 +221,7 @@ class Transaction:
         session.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
         # Every reader of a table depends on its unspecified rows. Clients that use other rows need not wait.
         session.contended_names = frozenset(
-            name for name in error.names if not Region(name).is_unspecified_rows
+            name for name in error.names if not is_unspecified_rows(name)
         )
         session.database.row_keys.clear()
 
@@ -339,7 +339,7 @@ class Transaction:
         """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
         return (
             self.log.is_serializable
-            and not self.lock.is_taken  # else it must see the last holder's writes
+            and not self.lock.tickets  # else it must see the last holder's writes
             and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
         )
 

@@ -7,6 +7,7 @@ runs what was put off, repairs the sandbox after an interruption, and validates 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse
 from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._database.session import Session
@@ -60,8 +61,8 @@ class Workspace:
         # What else it has: a step that is not in the log yet, or True after an interruption.
         self._extra: Step | bool = False
         self._work = 0
-        # A pause has come in the middle of this cover.
-        self._loading: tuple[Binding, Cover] | None = None
+        # The covers that a statement has missed, and that are not loaded yet; the next one last.
+        self._loading: tuple[Binding, list[Cover]] | None = None
         # The tables that the first steps, so many, have dropped or altered, or written on the server alone.
         self._disturbed: set[str | None] = set()
         self._examined = 0
@@ -97,16 +98,19 @@ class Workspace:
 
     def run(self, step: Step) -> Flow[Attempt]:
         """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
-        assert step.binding is not None
+        binding = step.binding
+        assert binding is not None
         self._work += _WORK_OF_STATEMENT
         # Else a loop that needs no server could not be cancelled.
         if self._work > WORK_BEFORE_PAUSE:
             yield from self._wait_for((), 0)
         rounds = 0
         while True:
-            sandbox = yield from self._catch_up()
+            sandbox = self._clean_sandbox()
+            if self._applied < len(self._log.steps) or self.has_new_rows:
+                sandbox = yield from self._catch_up()
             try:
-                attempt = self._attempt(sandbox, step.binding, step.binding.rows)
+                attempt = self._attempt(sandbox, binding, binding.rows)
             except _Missing as missing:
                 covers = missing.covers
             else:
@@ -130,12 +134,13 @@ class Workspace:
     def accept(self, step: Step, attempt: Attempt | None = None) -> None:
         """Take the step that has just run as the last one of the log, and have the commit validate its result."""
         if attempt is not None:
-            step.told = Digest.of(attempt.told, step.is_ordered)
+            told = attempt.told  # the program gets the rows, and they may be large
+            step.told = Digest.of(told, step.is_ordered) if attempt.rows else told
             self._dependencies.record_result(step, attempt)
         # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
-        if self._extra in (step, False) and self._applied == len(self._log.steps) - 1:
-            is_in_sandbox = self._extra is step or not isinstance(step, Write)
-            self._applied += is_in_sandbox
+        extra = self._extra
+        if (extra is step or extra is False) and self._applied == len(self._log.steps) - 1:
+            self._applied += extra is step or type(step) is not Write
             self._extra = False
 
     def show_undone(self, steps: Iterable[Step]) -> None:
@@ -243,6 +248,11 @@ class Workspace:
         self._extra = False
         if self._log.has_keys_off:
             self._sandbox.enforce_foreign_keys(False)
+        steps = self._log.steps
+        while self._applied < len(steps):  # it need not follow what the server has answered
+            if type(step := steps[self._applied]) is not Step or step.is_local:
+                break
+            self._applied += 1
         return self._sandbox
 
     def _apply(self, sandbox: TransactionSandbox, step: Step | SavepointStep) -> None:
@@ -309,16 +319,18 @@ class Workspace:
         covers = self.covers
         self._extra = True
         try:
-            if self._loading and self._loading[0] is binding and self._loading[1] in covers.steps:
-                self._load(sandbox, *self._loading)
+            if self._loading and self._loading[0] is binding:
+                self._load(sandbox, self._loading[1])
             while (
                 attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
             ).missing:
-                missing = dict.fromkeys(map(covers.widened, attempt.missing))
-                if unknown := [cover for cover in missing if not covers.is_at_hand(cover)]:
+                missing = [*dict.fromkeys(map(covers.widened, attempt.missing))]
+                unknown = [*filterfalse(covers.is_at_hand, missing)]
+                missing.reverse()
+                self._loading = binding, missing
+                if unknown:
                     raise _Missing(unknown)
-                for cover in missing:
-                    self._load(sandbox, binding, cover)
+                self._load(sandbox, missing)
         except SandboxLost:
             raise
         except (_Missing, NeedsServer):
@@ -326,15 +338,19 @@ class Workspace:
             raise
         return attempt
 
-    def _load(self, sandbox: TransactionSandbox, binding: Binding, cover: Cover) -> None:
-        if self._work > WORK_BEFORE_PAUSE:
-            raise _Missing
-        step = self.covers.steps[cover]
-        self._loading = None if sandbox.load(cover, step.rows) else (binding, cover)
-        self._dependencies.add_loaded(step)
-        self._work += len(step.rows)
-        if self._loading:
-            raise _Missing
+    def _load(self, sandbox: TransactionSandbox, covers: list[Cover]) -> None:
+        """Load the covers that a statement has missed, from the last one on, unless a fetch has failed."""
+        steps = self.covers.steps
+        while covers and (step := steps.get(covers[-1])) is not None:
+            if self._work > WORK_BEFORE_PAUSE:
+                raise _Missing
+            is_complete = sandbox.load(step.cover, step.rows)
+            self._dependencies.add_loaded(step)
+            self._work += len(step.rows)
+            if not is_complete:
+                raise _Missing
+            covers.pop()
+        self._loading = None
 
     def _wait_for(self, covers: Sequence[Cover], rounds: int) -> Flow[None]:
         if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row

@@ -194,7 +194,7 @@ def _exact_bucket(value: Value) -> int | None:
 # What the rules must not leave out.
 SABOTAGES: dict[str, tuple[object, str, object]] = {
     "the keys after a column's value": (Access, "with_keys", lambda found, keys: found.read_set),
-    "the new values of columns": (access, "_entered", lambda *_: iter(())),
+    "the new values of columns": (access, "_enter", lambda *_: None),
     "that collations take texts for equal": (regions, "bucket", _exact_bucket),
 }
 
