@@ -25,11 +25,29 @@ from pyrqlite.types import AS_THEY_ARE, Value, adapt
 
 # The values for each run of a statement, in the order of their numbers. `execute` has one row.
 Rows = Sequence[Sequence[Value]]
+_SHORT_TEXT = 128  # characters
+
+
+class PlainRow(tuple[Value, ...]):
+    """Values that are small, and travel as they are. No later step has to look at them again."""
+
+    __slots__ = ()
 
 
 def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[Value]:
     """Return a copy of the parameters as SQLite's values. No later step calls an adapter again."""
-    return _adapt(statement.placeholders.arrange(parameters))
+    values: Sequence[Any] = statement.placeholders.arrange(parameters)
+    for value in values:
+        if type(value) is int:
+            if -(2**63) <= value < 2**63:
+                continue
+        elif type(value) is str:
+            if len(value) < _SHORT_TEXT and value.isascii() and "'" not in value:
+                continue
+        elif value is None:
+            continue
+        return _adapt(values)
+    return PlainRow(values)
 
 
 def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
@@ -55,10 +73,7 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
 
 
 def _adapt(values: Sequence[Any]) -> Sequence[Value]:
-    for value in values:
-        if type(value) not in AS_THEY_ARE:
-            return [each if type(each) in AS_THEY_ARE else adapt(each) for each in values]
-    return [*values]
+    return [value if type(value) in AS_THEY_ARE else adapt(value) for value in values]
 
 
 def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
@@ -111,7 +126,11 @@ def prepare(
         is_read = statement.kind is StatementKind.READ and not constant
         if len(rows) == 1 and (times := completed.with_bound_times):
             now = time_text(_now(session))
-            frozen, rows = times.statement, [[*rows[0], *map(now.__getitem__, times.parts)]]
+            values = *rows[0], *map(now.__getitem__, times.parts)
+            frozen, rows = (
+                times.statement,
+                [PlainRow(values) if type(rows[0]) is PlainRow else values],
+            )
         elif completed is not plan or calls.uses_state or (calls.all and not is_read):
             sources, original = context(session, schema), (statement, plan.calls)
             if state is not None:
@@ -122,6 +141,8 @@ def prepare(
             frozen = completed.statement
             if text != frozen.text:
                 frozen = statement.variant(text) if calls.lasts_a_second else parse_once(text)
+    if type(rows[0]) is PlainRow:
+        return Prepared(statement, schema, completed, given, frozen, rows, frozen, rows[0])
     sent, bound = frozen, bind_stored(rows[0])
     if bound.templates:
         sent = frozen.variant(apply_templates(frozen.text, frozen.placeholders, bound.templates))

@@ -66,7 +66,8 @@ def execute(
         return _execute_after_check(session, sql, parameters, options)
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
-        return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
+        run = _write_rows if statement.is_dml else _dispatch
+        return run(session, statement, [adapt_row(statement, parameters)], options)
     if (transaction := session.for_statement(writes=False)) is not None:
         return execute_in(
             session, transaction, statement, [adapt_row(statement, parameters)], options
@@ -174,8 +175,9 @@ def _in_transaction(
 ) -> Flow[Outcome] | None:
     """Return the flow that runs a statement in its transaction; None if it has none."""
     if not session.mode.like_sqlite3:
-        transaction = session.for_statement(writes=writes)
-        return transaction and execute_in(session, transaction, statement, rows, options)
+        if (transaction := session.for_statement(writes=writes)) is None:
+            return None
+        return execute_in(session, transaction, statement, rows, options)
     was_open = session.transaction is not None and session.transaction.is_open
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
     transaction = session.for_statement(writes=writes and not begins_with_common_tables(statement))

@@ -25,7 +25,7 @@ from pyrqlite._sandbox.attempt import Attempt, ClockReadings
 from pyrqlite._sandbox.ddl import Effect, run_ddl
 from pyrqlite._sandbox.loaded_covers import Checkpoint, LoadedCovers, Stale
 from pyrqlite._sandbox.sandbox import Sandbox
-from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Statement
@@ -262,7 +262,7 @@ class TransactionSandbox:
                 try:
                     if not plan.described:
                         plan.described.append(self._sandbox.describe(text, len(values)))
-                    attempt.rows += self._cursor.execute(text, values).fetchall()  # type: ignore[arg-type]
+                    attempt.rows += self._cursor.execute(text, values).fetchall()
                 except apsw.ConstraintError as error:
                     # For the hooks, STRICT is checked early: also in a row that the server would skip.
                     if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:

@@ -18,9 +18,8 @@ def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool 
         return 0
     [[time, version]] = clock.values
     check_version(session, version, is_of_leader=is_of_leader)
-    log.schema.confirm()
     # This is the only trace of DDL by a program without the driver.
-    if log.schema.add_version(version):
+    if version not in log.schema.versions and log.schema.add_version(version):
         log.read_set.doubt_all(only_repeatable=True)
     found: int = time or 0
     session.database.clock.record(found)

@@ -117,18 +117,21 @@ class Dependencies:
             return None
         if name in self._with_uncertain_keys or name not in self._fetched:
             return None
-        regions = set[Region]()
+        regions: set[Region] = set()
         for values in binding.rows:
             regions |= existence_of(layout, scan.only_cover(values) if scan else None)
         return regions
 
     def _show(self, step: Step, tables: Iterable[str]) -> None:
+        has_covers = False
         for table in tables:
             self._shown.add(table)
             for cover in self._unshown.pop(table, ()):
                 cover.is_shown = True
                 self._read_set.rely_on(cover, cover.regions, SHOWN)
-                self._rely_on(step, ())
+                has_covers = True
+        if has_covers:
+            self._rely_on(step, ())
 
     def _rely_on(self, step: Step, regions: Collection[Region]) -> None:
         step.time = self._read_set.time or 0
@@ -138,8 +141,6 @@ class Dependencies:
         self, step: Step, attempt: Attempt, covers: Mapping[Cover, CoverStep]
     ) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
-        if not self._read_set.has_doubts(WATCHED):
-            return False
         scan, rows = attempt.plan.changed, step.binding.rows if step.binding else ()
         if len(rows) == 1 and scan and self._existence(step, attempt):
             cover = scan.only_cover(rows[0])

@@ -37,12 +37,7 @@ class KeptRows:
 
     def __init__(self) -> None:
         self._wide_bytes = 0
-        self._file: ScratchFile | None = None
-
-    @property
-    def has_file(self) -> bool:
-        """Whether they are too many for memory."""
-        return self._file is not None
+        self.file: ScratchFile | None = None  # if they are too many for memory
 
     def keep(self, rows: Sequence[Row], size: int) -> Sequence[Row]:
         """Return what to keep for rows of so many bytes."""
@@ -52,7 +47,7 @@ class KeptRows:
         if self._wide_bytes <= _MOST_BYTES:
             return rows
         try:
-            self._file = self._file or ScratchFile()
-            return _RowsInFile(self._file, rows)
+            self.file = self.file or ScratchFile()
+            return _RowsInFile(self.file, rows)
         except OperationalError:  # a container may have no folder to write to
             return rows

@@ -14,6 +14,7 @@ from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.provisional import ColumnName, provisional_columns
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
+from pyrqlite._plan.sandbox_plan import Seed
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._transaction.deferred_copies import DeferredCopies
@@ -189,6 +190,10 @@ class Log:
     def assume(self, step: Step, regions: Collection[Region]) -> None:
         """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
         self.read_set.add(step, regions, ASSUMED)
+
+    def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
+        """Keep the rows of a plain read for the workspace. They have about so many bytes."""
+        self.seeds.add(seed, values, rows, read, size)
 
     def defer(self, write: Write) -> None:
         """Leave the next write out of dry runs."""

@@ -7,7 +7,7 @@ The commit validates them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
@@ -245,7 +245,7 @@ class _Read:
             with suppress(NeedsServer):
                 rows = fetched_rows(self._cover, snapshot.results[self._row])
                 seed, size = seed.of_fetch, size_of(rows)
-        self._log.seeds.add(seed, self._prepared.given[0], rows, step, size)
+        self._log.add_seed(seed, self._prepared.given[0], rows, step, size)
 
     def _add_step(
         self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool

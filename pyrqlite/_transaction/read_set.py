@@ -65,8 +65,8 @@ class ReadSet:
         self._indexed: dict[Region, dict[Step, Reliance]] = {}
         self._unindexed: list[tuple[Step, Collection[Region], Reliance]] = []
         self._shown: set[Region] = set()
-        # By their reliance; empty until there is a doubt.
-        self._doubted: tuple[dict[Step, None], ...] = ()
+        # The steps in doubt, by their reliance; empty if there is none.
+        self.doubts: tuple[dict[Step, None], ...] = ()
         self._additions = 0
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
         self._new_regions: list[Region] = []  # whose partitions are not among these yet
@@ -132,7 +132,7 @@ class ReadSet:
             self._shown.add(EVERYTHING)
             step.seen_at = step.seen_at or _clock.now()
             self.began = self.began or step.seen_at
-        if self._doubted and self.is_doubted(step):
+        if self.doubts and self.is_doubted(step):
             self._doubt(step, reliance)
 
     def lacking(self, step: Step, regions: Iterable[Region]) -> list[Region]:
@@ -153,7 +153,7 @@ class ReadSet:
     def merge(self, step: Step) -> None:
         """Let one step have the regions of all, which are then not kept."""
         step.time, alone = self.time or 0, {step: SHOWN}
-        self._doubted = ({}, {}, {step: None}) if self._doubted else ()
+        self.doubts = ({}, {}, {step: None}) if self.doubts else ()
         self._indexed = {region: {**alone} for region in self._index()}
 
     def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
@@ -180,19 +180,19 @@ class ReadSet:
 
     def doubted(self, reliance: Reliance) -> list[Step]:
         """Return the steps in doubt on which at least so much rests. One may be there twice."""
-        return [step for each in self._doubted[reliance:] for step in each]
+        return [step for each in self.doubts[reliance:] for step in each]
 
     def has_doubts(self, reliance: Reliance) -> bool:
         """Return whether there are `doubted` steps."""
-        return any(self._doubted[reliance:])
+        return any(self.doubts[reliance:])
 
     def is_doubted(self, step: Step) -> bool:
         """Return whether a step may have another result now."""
-        return bool(self._doubted) and any(step in each for each in self._doubted)
+        return bool(self.doubts) and any(step in each for each in self.doubts)
 
     def _doubt(self, step: Step, reliance: Reliance) -> None:
-        self._doubted = self._doubted or ({}, {}, {})
-        self._doubted[reliance][step] = None
+        self.doubts = self.doubts or ({}, {}, {})
+        self.doubts[reliance][step] = None
 
     def doubt_all(self, *, only_repeatable: bool = False) -> None:
         """Put all steps in doubt."""
@@ -205,14 +205,14 @@ class ReadSet:
         now = _clock.now()
         for step in steps:
             step.time, step.seen_at = time, now
-            for each in self._doubted:
+            for each in self.doubts:
                 each.pop(step, None)
-        if not any(self._doubted):
-            self._doubted = ()
+        if not any(self.doubts):
+            self.doubts = ()
 
     def settle_assumed(self, time: int) -> None:
         """Record that all writes have succeeded in a dry run at the time of the last `advance`."""
-        _, assumed, shown = self._doubted or ((), (), ())
+        _, assumed, shown = self.doubts or ((), (), ())
         steps = (step for step in assumed if step.follows_writes and not step.is_local)
         self.settle([step for step in steps if step not in shown], time)
 

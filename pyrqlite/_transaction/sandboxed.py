@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from pyrqlite._database.batch import Batch, make_batch
 from pyrqlite._database.outcome import PendingRowid
-from pyrqlite._database.prepare import Prepared, Rows
+from pyrqlite._database.prepare import PlainRow, Prepared, Rows
 from pyrqlite._database.reservations import KeyedRows, check_key_taken
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._plan.access import DEFINITION, Access
@@ -70,7 +70,7 @@ def write_locally(
     try:
         if not write.is_dml:
             return (yield from _define(session, transaction, write, prepared))
-        if len(rows) == 1:
+        if type(rows[0]) is not PlainRow and len(rows) == 1:
             transaction.dry_runs.add_values(rows[0])
         workspace = transaction.workspace_for(prepared.schema)
         plan = _plan_in(workspace, log, prepared)
@@ -152,7 +152,7 @@ def _run(
         attempt = yield from workspace.run(step)
         if covers.has_old_seed and (shows_rows or attempt.error is not None):
             yield from covers.fetch()
-        if workspace.shows_doubted(step, attempt):
+        if log.read_set.doubts and workspace.shows_doubted(step, attempt):
             yield from transaction.validate(covers.doubted())
         elif (
             (attempt.error or attempt.count < len(binding.rows))

@@ -406,7 +406,7 @@ class Transaction:
             workspace = self.workspace = Workspace(self._session, self.log, schema)
         elif schema is not workspace.schema:
             workspace.check_schema(schema)
-        if self.dry_runs.rows:
+        if self.dry_runs.rows != workspace.cost:
             workspace.raise_limits(self.dry_runs.rows)
         return workspace
 

@@ -26,7 +26,7 @@ class UsedSchema:
         # An answer of the server has shown whether the cached schema is old.
         self.is_confirmed = False
         # The values of SQLite's `schema_version` in answers.
-        self._versions: set[int] = set()
+        self.versions: set[int] = set()
 
     def use(self, names: Set[str], base: Schema | None) -> None:
         """Add the names that a statement rests on. It was planned when this was the `base`."""
@@ -66,10 +66,10 @@ class UsedSchema:
             )
 
     def add_version(self, version: int) -> bool:
-        """Take the `schema_version` of an answer. Return whether earlier answers had only other ones."""
-        is_new = bool(self._versions) and version not in self._versions
-        self._versions.add(version)
-        return is_new
+        """Take a new `schema_version` from an answer. Return whether earlier answers had other ones."""
+        self.versions.add(version)
+        self.is_confirmed = True
+        return len(self.versions) > 1
 
     def confirm(self) -> None:
         """Record that the cached schema was compared with that of a node, or loaded, during the transaction."""

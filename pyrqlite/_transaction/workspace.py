@@ -67,6 +67,7 @@ class Workspace:
         self._disturbed: set[str | None] = set()
         self._examined = 0
         self._is_closed = False
+        self.cost = -1  # of the dry runs, as the limits of fetches know it
         log.keep_all()
 
     def close(self) -> None:
@@ -89,6 +90,7 @@ class Workspace:
 
     def raise_limits(self, cost: int) -> None:
         """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
+        self.cost = cost
         if (scale := scale_for(cost)) != self.covers.scale:
             self.covers.raise_limits(scale)
             if any(each.binding and each.binding.refused_at for each in self._log.writes):
@@ -237,7 +239,7 @@ class Workspace:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect"
             )
-        needs_file = self.covers.kept.has_file
+        needs_file = self.covers.kept.file is not None
         if self._sandbox is None or needs_file > self._sandbox.is_in_file:
             self._sandbox = take_sandbox(self.schema, self._encoding, is_in_file=needs_file)
             self._applied, self._applied_rows, self._loading = 0, 0, None
