@@ -292,10 +292,7 @@ class DatabaseWrapper(SQLiteWrapper):
         if self.own_block is None or self.connection.in_transaction:
             return
         if begin := self.own_block.begin_before(sql):
-            # Else update_or_create() would overtake a block that has called select_for_update() for its row.
-            locks_rows = sql.endswith(" FOR UPDATE")
-            self.connection.execute("BEGIN DEFERRED" if locks_rows else begin)
-            self.connection.session.transaction.lock.database_follows_rows = locks_rows
+            self.connection.execute(begin)
             self.connection.autocommit = False
 
     # Foreign keys. Django declares them as deferred, so the server checks them at the commit.

@@ -18,7 +18,7 @@ from pyrqlite._database import tickets
 from pyrqlite._database.lock_queue import Ticket, of_this_process
 from pyrqlite._database.send_write import NewerError, retry_missing_table
 from pyrqlite._database.session import Session, lock_timeout, send_query, send_repeatable
-from pyrqlite._database.tickets import ONE_WRITE, WHOLE_DATABASE
+from pyrqlite._database.tickets import ALL_ROWS, ONE_WRITE, SOME_ROWS, WHOLE_DATABASE, order
 from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
 from pyrqlite._protocol.endpoints import REQUEST
 from pyrqlite._protocol.errors import statement_error
@@ -48,9 +48,6 @@ class Lock:
     def __init__(self, session: Session) -> None:
         self._session, self._queue = session, session.database.locks
         self._tickets: list[Ticket] = []
-        # The next FOR UPDATE locks the database after its rows. In the other order it could not wait for those who
-        # have locked these rows, since their commits wait for the database.
-        self.database_follows_rows = False
 
     @property
     def tickets(self) -> list[Ticket]:
@@ -98,25 +95,28 @@ class Lock:
             elif each.is_optional or each.names == ONE_WRITE:
                 self._queue.leave(each)
         names = names.difference(*(each.names for each in self.tickets))
-        if names:
-            yield from self._wait(self._queue.join(names, self._session.is_alive))
+        if names and not (yield from self._wait(self._join(names))):
+            all_rows = self._join(ALL_ROWS)
+            try:
+                yield from self._wait(all_rows)
+                yield from self._wait(self._join(names))
+            except BaseException:
+                self._queue.leave(all_rows)
+                raise
 
     def acquire_rows(self, regions: frozenset[str]) -> Flow[None]:
         """Like `acquire`, for FOR UPDATE. A transaction that locks row after row gets the whole database."""
         # That includes its rows. Their lock may belong to a writer that waits for this transaction.
-        if not self.has_database:
+        if regions and not self.has_database:
             own = self.tickets
             is_new = regions.difference(*(each.names for each in own))
-            yield from self.acquire(
-                WHOLE_DATABASE if is_new and len(own) >= MOST_TICKETS else regions
-            )
-            if self.database_follows_rows:
-                yield from self.acquire(WHOLE_DATABASE)
+            is_loop = is_new and len(own) >= MOST_TICKETS
+            yield from self.acquire(WHOLE_DATABASE if is_loop else _names_of(regions))
 
-    def acquire_optional(self, names: frozenset[str]) -> Flow[None]:
+    def acquire_optional(self, regions: frozenset[str]) -> Flow[None]:
         """Wait a little for a lock that the program has not asked for, unless it has another one."""
-        if names and not self.is_taken:
-            yield from self._wait(self._queue.join(names, self._session.is_alive, is_optional=True))
+        if regions and not self.is_taken:
+            yield from self._wait(self._join(_names_of(regions), is_optional=True))
 
     def wait_for_turn(self) -> Flow[None]:
         """Wait until a write that the gate has refused may be sent again. Raises the errors of `acquire`."""
@@ -130,13 +130,20 @@ class Lock:
         if (turn := self.turn) is not None:
             yield from _change_queue(self._session, [tickets.come_back(turn.id, turn.names)])
 
-    def _wait(self, ticket: Ticket) -> Flow[None]:
+    def _join(self, names: frozenset[str], *, is_optional: bool = False) -> Ticket:
+        return self._queue.join(names, self._session.is_alive, is_optional=is_optional)
+
+    def _wait(self, ticket: Ticket) -> Flow[bool]:
+        """Return whether the ticket has its lock. One for the database leaves if others have locked rows."""
         session, earlier = self._session, self.tickets
         try:
             self._tickets = [*earlier, ticket]
             session.start_keeper(session)
-            yield from _Wait(session, ticket, earlier).run()
-            ticket.first_since = monotonic()
+            if (yield from _Wait(session, ticket, earlier).run()):
+                ticket.first_since = monotonic()
+                return True
+            self._queue.leave(ticket)
+            yield from release_locks(session)  # that opens the gate for their commits
         except _GaveUpError as reason:
             self._queue.leave(ticket)
             yield from release_locks(session)  # else the next waiter would wait for this one
@@ -145,6 +152,7 @@ class Lock:
         except BaseException:
             self._queue.leave(ticket)
             raise
+        return False
 
     def release(self) -> Flow[None]:
         """Give the locks up, and delete their tickets."""
@@ -169,6 +177,11 @@ class Lock:
             raise
         yield from release_locks(self._session)
         return result
+
+
+def _names_of(regions: frozenset[str]) -> frozenset[str]:
+    """Return the names of the ticket for these regions. That of everything is the name of the database."""
+    return WHOLE_DATABASE if regions >= WHOLE_DATABASE else regions | SOME_ROWS
 
 
 def _age(ticket: Ticket) -> float:
@@ -199,13 +212,16 @@ class _Wait:
         self._end = math.inf if self._timeout is None else began + self._timeout
         # The ticket that is first, and since when.
         self._first, self._first_since = 0, began
-        # Transactions that all lock in one order cannot wait in a circle. So only the others look for one.
-        is_in_order = all(_order(each.names)[-1] < _order(ticket.names)[0] for each in earlier)
+        self._held = frozenset[str]().union(*(each.names for each in earlier))
+        is_in_order = not earlier or order(self._held)[-1] < order(ticket.names)[0]
         self._suspect_at = math.inf if is_in_order else began + _DEADLOCK_SECONDS
+        # A ticket for all rows waits for this transaction, and so do the rows behind that one. So it passes them.
+        self._passes = self._held >= SOME_ROWS and tickets.are_rows(ticket.names)
 
-    def run(self) -> Flow[None]:
-        """Return when the ticket has its lock. Raises _GaveUpError."""
-        while before := self._queue.before(self._ticket):
+    def run(self) -> Flow[bool]:
+        """Wait for the lock, and return True; False if it has to wait for all rows first. Raises _GaveUpError."""
+        # Only the server knows whom it passes.
+        while not self._passes and (before := self._queue.before(self._ticket)):
             if ended := [each for each in before if self._has_ended(each)]:
                 for each in ended:
                     self._queue.leave(each)
@@ -214,28 +230,36 @@ class _Wait:
             yield from self._consider_giving_up(before)
             seconds = min(BEAT_SECONDS, max(self._end - monotonic(), 0.0))
             yield Sleep(seconds, self._ticket.wakeup)
-        yield from self._in_cluster()
+        return (yield from self._in_cluster())
 
-    def _in_cluster(self) -> Flow[None]:
+    def _in_cluster(self) -> Flow[bool]:
         session, ticket = self._session, self._ticket
         query = tickets.ahead(ticket.id, ticket.names)
         # For each ticket ahead and its counter, how many beats of this one have found it so.
         silent: dict[tuple[int, int], int] = {}
-        changes: list[Item] = [tickets.take(ticket.id, ticket.names)]
+        take = tickets.take(ticket.id, ticket.names, passes=self._passes)
+        changes = [take]
+        # Two transactions that have rows, and then need the database, must not wait for each other.
+        minds_rows = ticket.names == WHOLE_DATABASE and self._held.isdisjoint(SOME_ROWS | ALL_ROWS)
         first_seen, beat_at, pause = None, monotonic(), 0.0
         while True:
-            if changes:
-                result = yield from _change_queue(session, changes, query)
+            if minds_rows and changes == [take]:
+                any_rows = tickets.others_with(SOME_ROWS, ())
+                *_, rows, result = yield from _change_queue(session, changes, any_rows, query)
+                if rows.values:
+                    return False
+            elif changes:
+                *_, result = yield from _change_queue(session, changes, query)
             else:
                 [result] = (yield from send_query(session, [query])).results
             is_gone = result.error == f"no such table: {QUEUE}"
             ahead: dict[int, int] = {} if is_gone else dict(map(tuple, result.check().values))
             if ahead.pop(ticket.id, None) is None:
                 # A restore has ended all locks, or this process was frozen and others have evicted it.
-                changes = [tickets.take(ticket.id, ticket.names)]
+                changes = [take]
                 continue
             if not ahead:
-                return
+                return True
             if changes:
                 silent = {each: silent.get(each, -1) + 1 for each in ahead.items()}
                 beat_at = monotonic() + BEAT_SECONDS
@@ -301,28 +325,23 @@ class _Wait:
                 )
 
     def _is_waited_for(self) -> Flow[bool]:
-        names = frozenset[str]().union(*(tickets.in_the_way(each.names) for each in self._earlier))
-        if self._queue.count(names) > len(self._earlier):
+        names, own = tickets.waiting_for(self._held), [*self._earlier, self._ticket]
+        if any(each.names & names for each in self._queue.tickets() if each not in own):
             return True
-        query = tickets.others_with(names, [each.id for each in self._earlier])
+        query = tickets.others_with(names, [each.id for each in own])
         [result] = (yield from send_query(self._session, [query])).results
-        return result.error is None and bool(result.values[0][0])
+        return result.error is None and bool(result.values)
 
 
-def _order(names: frozenset[str]) -> list[tuple[bool, str]]:
-    """Return sorted keys for these names. The database is last, since each commit may have to wait for it."""
-    return sorted((names in (WHOLE_DATABASE, ONE_WRITE), name) for name in names)
-
-
-def _change_queue(session: Session, changes: Sequence[Item], *query: Item) -> Flow[Result]:
-    """Change tickets, and return the last result. The same request deletes those that have left."""
+def _change_queue(session: Session, changes: Sequence[Item], *queries: Item) -> Flow[list[Result]]:
+    """Change tickets, and return all results. The same request deletes those that have left."""
     queue = session.database.locks
     forget = [queue.forget()] if queue.has_forgotten else []
 
-    def send() -> Flow[Result]:
-        items = [*forget, *changes, tickets.SET_GATE, *query]
+    def send() -> Flow[list[Result]]:
+        items = [*forget, *changes, tickets.SET_GATE, *queries]
         answer = yield from send_repeatable(session, items, REQUEST)
-        return [each.check() for each in answer.results][-1]
+        return [each.check() for each in answer.results]
 
     with_queue = partial(retry_missing_table, session, QUEUE, send)
     try:

@@ -6,6 +6,9 @@ way. Its process raises the counter while it lives, and waiters delete a ticket 
 The lock of the whole database also stops writers that have asked for no lock. The *gate*, a row of the version
 table, counts its tickets, and each write checks that row. So these tickets must be the same on all nodes: no
 statement that a node may refuse decides about them (`leave`).
+
+The lock of the database includes all rows. But a ticket that closes the gate never waits for the locks of rows,
+since their commits would wait for it. If it finds any, it leaves, and comes again after a ticket for `ALL_ROWS`.
 """
 
 from __future__ import annotations
@@ -21,6 +24,14 @@ WHOLE_DATABASE = frozenset("*")
 # Of a write that the gate has refused. Such tickets wait only for the whole database, and do not close the gate.
 # Else each writer would make the next one take a ticket, for good.
 ONE_WRITE = frozenset("+")
+# The first ticket of a transaction for rows has this name too. Any number of tickets can have it at once.
+SOME_ROWS = frozenset("%")
+ALL_ROWS = frozenset("&")
+# A ticket with any other name waits for those with the same.
+_WAITS_FOR = {"*": "*+", "+": "*", "%": "*&", "&": "%"}
+_NAMED = "lock "
+# So many numbers stay free before a ticket for all rows, for those that pass it.
+_GAP = 1_000_000
 
 _IN = "IN (SELECT value FROM temp.json_each(?))"
 _CLOSES_GATE = "name = '*' AND NOT is_leaving"
@@ -30,23 +41,48 @@ SET_GATE = f"REPLACE INTO {VERSIONS} SELECT '{GATE}', count(*) FROM {QUEUE} WHER
 
 def named_lock(name: str) -> frozenset[str]:
     """Return the name of a lock that the application has named."""
-    return frozenset({f"lock {fold(name)}"})
+    return frozenset({_NAMED + fold(name)})
+
+
+def are_rows(names: frozenset[str]) -> bool:
+    """Return whether a ticket with these names locks rows."""
+    return any(name not in _WAITS_FOR and not name.startswith(_NAMED) for name in names)
 
 
 def in_the_way(names: frozenset[str]) -> frozenset[str]:
     """Return the names of the tickets for which a ticket with these names waits."""
-    if names == ONE_WRITE:
-        return WHOLE_DATABASE
-    return names | ONE_WRITE if names == WHOLE_DATABASE else names
+    return frozenset(other for name in names for other in _WAITS_FOR.get(name, [name]))
+
+
+def waiting_for(names: frozenset[str]) -> frozenset[str]:
+    """Return the names of the tickets that wait for a ticket with these names."""
+    return frozenset(
+        each for each in {*names, *_WAITS_FOR} if in_the_way(frozenset([each])) & names
+    )
+
+
+def order(names: frozenset[str]) -> list[tuple[bool, bool, str]]:
+    """Return sorted keys for these names. Transactions that all lock in this order cannot wait in a circle.
+
+    The database is last, since each commit may have to wait for it. Rows come after the names of the application,
+    since any row may have to wait for any other, by way of `ALL_ROWS`.
+    """
+    return sorted((name in ("*", "+"), not name.startswith(_NAMED), name) for name in names)
 
 
 def _array(values: Iterable[str] | Iterable[int]) -> str:
     return dumps(sorted(values)).decode()
 
 
-def take(ticket: int, names: Iterable[str]) -> Item:
-    """Return the statement that puts a ticket at the end of the queue, unless it is there."""
-    last = f"(SELECT coalesce(max(number), 0) + 1 FROM {QUEUE})"
+def take(ticket: int, names: Iterable[str], *, passes: bool = False) -> Item:
+    """Return the statement that puts a ticket at the end of the queue, unless it is there.
+
+    With `passes`, the queue ends before the first ticket for all rows.
+    """
+    first = f"(SELECT min(number) FROM {QUEUE} WHERE name = '&')"
+    where = f" WHERE coalesce(number < {first}, 1)" if passes else ""
+    step = _GAP if names == ALL_ROWS else 1
+    last = f"(SELECT coalesce(max(number), 0) + {step} FROM {QUEUE}{where})"
     text = f"INSERT OR IGNORE INTO {QUEUE} SELECT ?, value, {last}, 0, 0 FROM temp.json_each(?)"
     return [text, ticket, _array(names)]
 
@@ -62,8 +98,8 @@ def ahead(ticket: int, names: frozenset[str]) -> Item:
 
 
 def others_with(names: Iterable[str], own: Iterable[int]) -> Item:
-    """Return the query whether other tickets than the `own` ones have any of these names."""
-    text = f"SELECT count(*) FROM {QUEUE} WHERE name {_IN} AND ticket NOT {_IN}"
+    """Return a query that has a row if other tickets than the `own` ones have any of these names."""
+    text = f"SELECT 1 FROM {QUEUE} WHERE name {_IN} AND ticket NOT {_IN} LIMIT 1"
     return [text, _array(names), _array(own)]
 
 

@@ -100,10 +100,11 @@ def test_the_first_migration_of_a_database_has_the_lock_too(
     assert clock.now == 12
 
 
-def test_it_does_not_wait_for_a_writer_that_waits_for_it(connect: Connect) -> None:
-    migration, writer = connect(lock_timeout=0), connect()
+def test_it_has_all_rows(connect: Connect) -> None:
+    migration, writer = connect(lock_timeout=0), connect(lock_timeout=0)
     fill(migration)
-    writer.execute("SELECT n FROM u WHERE id = 1 FOR UPDATE")
+    with pytest.raises(OperationalError, match="database is locked"):
+        writer.execute("SELECT n FROM u WHERE id = 1 FOR UPDATE")
     migration.execute("SELECT n FROM u WHERE id = 1 FOR UPDATE")
     migration.commit()
 
