@@ -101,8 +101,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def clean_process() -> Iterator[None]:
     """No test gets the transports of another, or what it has learned: ports are used again for new servers."""
     forget_clusters()  # those of fixtures with a wider scope
+    of_fixtures = _databases.values()
     yield
     give_transports_back()
+    # `with connect()` does not close. A server in this process stays, since it has the data.
+    for key, (database, _) in [*_databases._used.items()]:
+        if database not in of_fixtures and not database._options.is_embedded:
+            del _databases._used[key]
+            database.close()
     forget_clusters()
 
 
@@ -206,10 +212,6 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
     fresh(running.url)
-    # A connection that an earlier test has left open keeps what the process knows of the old tables.
-    for database in _databases.values():
-        database.expire_schema()
-        database.created_tables.clear()
     return RunningServer(request.param, running.url)
 
 
