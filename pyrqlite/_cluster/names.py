@@ -85,6 +85,10 @@ class Names:
         self._lookups.clear()
         self._check: SingleFlight[None] = SingleFlight(CHECK_SECONDS)
 
+    def is_due(self) -> bool:
+        """Return whether it may be time for `check_if_due`."""
+        return time.monotonic() >= self._due_at
+
     def check_if_due(self, deadline: float | None) -> Flow[None]:
         """Look the names up again if it is time, and perhaps move, within half of the `deadline`."""
         now = time.monotonic()
@@ -107,7 +111,7 @@ class Names:
             step = next(flow)
             while True:
                 try:
-                    answer = yield from self._do(step)
+                    answer = yield from (self._send(step) if isinstance(step, Send) else self._wait(step))
                 except GeneratorExit:
                     raise
                 except BaseException as error:
@@ -119,9 +123,7 @@ class Names:
         finally:
             flow.close()
 
-    def _do(self, step: Send | Sleep | SendAll) -> Flow[Any]:
-        if isinstance(step, Send):
-            return (yield from self._send(step))
+    def _wait(self, step: Sleep | SendAll) -> Flow[Any]:
         if isinstance(step, SendAll):
             return (yield from self._send_all(step))
         if self.has_moved:
@@ -130,8 +132,10 @@ class Names:
 
     def _send(self, step: Send) -> Flow[Response]:
         node, watch = step.node, step.watch
-        if watch is not None:
-            step = Send(node, step.request, lambda: self.pinned(watch()))
+        if watch is None:
+            step = Send(node, step.request._replace())  # other flows may send the same request
+        else:
+            step.watch = lambda: self.pinned(watch())
         seconds = self._cluster.connect_timeout or math.inf
         failed: NotSent | None = None
         tried = self._pins.get(node)
@@ -152,8 +156,8 @@ class Names:
         if self.has_moved:
             raise ClusterMovedError
         try:
-            request = step.request._replace(addresses=addresses)
-            response: Response = yield Send(step.node, request, step.watch)
+            step.request.addresses = addresses
+            response: Response = yield step
         except TransportError:
             self._check_soon()
             raise

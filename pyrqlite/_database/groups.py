@@ -208,6 +208,8 @@ class Lanes:
 
     def leave(self, member: Member) -> None:
         """Take a member out of its lane, and pass the turn on if it has that."""
+        if member.is_taken and member.is_done:
+            return
         with self._lock:
             member.is_done = True
             lane = self._lanes.get(member.lane)

@@ -28,10 +28,12 @@ def release_own_locks(session: Session) -> Flow[None]:
 
 def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     cluster = session.cluster
-    assert cluster.names is not None
-    yield from cluster.names.check_if_due(session.options.deadline)
-    names = cluster.current_names()
+    names = cluster.names
     assert names is not None
+    if names.is_due():
+        yield from names.check_if_due(session.options.deadline)
+    if names.has_moved:
+        names = cluster.current_names() or names
     if session.names is not None and session.names is not names:
         _leave(session)
     session.names = names

@@ -51,10 +51,10 @@ class ResponseParser:
     def feed(self, data: bytes) -> Response | None:
         """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
         if self._is_between_responses and self.download is None:
-            if data.startswith(self._start):
-                length, end, body = data[len(self._start) :].partition(b"\r\n\r\n")
-                if end and length.isdigit() and len(length) < 9 and int(length) == len(body):
-                    return Response(200, self._last_headers, body, self._node, True)
+            rest = data.removeprefix(self._start)
+            length, end, body = rest.partition(b"\r\n\r\n")
+            if length == b"%d" % len(body) and end and len(rest) < len(data):
+                return Response(200, self._last_headers, body, self._node, True)
             head, end, body = data.partition(b"\r\n\r\n")
             if end and (parsed := _parse_head(head)) and parsed[2] == len(body):
                 status, headers, _ = parsed

@@ -11,6 +11,7 @@ import time
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import lru_cache
+from functools import lru_cache
 from typing import Any
 
 from pyrqlite._forks import fork_barrier, with_lock
@@ -22,6 +23,7 @@ from pyrqlite.node import Node
 _FORK_SECONDS = 0.1
 
 
+@lru_cache(256)
 @lru_cache(256)
 def has_name(node: Node) -> bool:
     """Return whether the host of a node is a name that may get other addresses."""

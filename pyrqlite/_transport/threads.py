@@ -68,6 +68,7 @@ class _Connection:
         self._peer: tuple[object, ...] = ()
         with contextlib.suppress(OSError):  # the node has reset it already
             self._peer = self.sock.getpeername()[:2]
+        self._addresses: tuple[Address, ...] | None = None  # the last ones that had the peer
         self.parser = ResponseParser(node)
         self._timeout: float | None = self.sock.gettimeout()
         # When the wait began, by `perf_counter`, and after how many seconds the driver's own time-out ends it.
@@ -87,9 +88,12 @@ class _Connection:
 
     def is_usable(self, addresses: tuple[Address, ...] | None) -> bool:
         """Return whether an idle connection can carry a request for one of these addresses."""
+        if addresses is not self._addresses and addresses is not None:
+            if self._peer not in [each[:2] for each in addresses]:
+                return False
+            self._addresses = addresses
         return (
             time.monotonic() - self.idle_since < MAX_IDLE_SECONDS
-            and (addresses is None or any(each[:2] == self._peer for each in addresses))
             and identity_of(self.sock) == self._identity  # a daemon closes all descriptors
             and not self.is_readable(0)
         )
