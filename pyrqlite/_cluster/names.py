@@ -111,7 +111,9 @@ class Names:
             step = next(flow)
             while True:
                 try:
-                    answer = yield from (self._send(step) if isinstance(step, Send) else self._wait(step))
+                    answer = yield from (
+                        self._send(step) if isinstance(step, Send) else self._wait(step)
+                    )
                 except GeneratorExit:
                     raise
                 except BaseException as error:

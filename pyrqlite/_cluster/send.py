@@ -112,7 +112,7 @@ def _failure_in(
     body = response.body
     # The error of a complete call is a short answer without results, also with the status 200.
     if response.status != 200 or (
-        body[-3:] != _END_OF_RESULTS and len(body) <= _SHORT and b'"error"' in body
+        not body.endswith(_END_OF_RESULTS) and len(body) <= _SHORT and b'"error"' in body
     ):
         failed = classify_response(response, request.kind, is_forwarded=is_forwarded)
         if failed is not None:

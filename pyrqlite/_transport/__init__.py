@@ -73,14 +73,14 @@ class TransportOptions:
         headers = {**self.headers, "Authorization": value}
         vars(self).update(headers=headers, _lines=_header_lines(headers))
 
-    def message(self, request: Request, host: bytes) -> bytes:
+    def message(self, request: Request, host: str) -> bytes:
         """Return the bytes of a request to the node of this `host_line`.
 
         They have the credentials. Reports of errors show variables, so keep them only as a memoryview.
         """
         body = request.body or b""
-        start = f"{request.method} {request.target}".encode()
-        return b"%b%b%d\r\n%b%b" % (start, host, len(body), self._lines[request.is_anonymous], body)
+        head = f"{request.method} {request.target}{host}{len(body)}"
+        return head.encode() + self._lines[request.is_anonymous] + body
 
     def connect_seconds(self, request: Request) -> float | None:
         """Return how long to wait for a connection for this request."""
@@ -111,16 +111,16 @@ class TransportOptions:
             ) from error
 
 
-def host_line(node: Node) -> bytes:
+def host_line(node: Node) -> str:
     """Return what each request to a node has between its target and the length of its body."""
-    return f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: ".encode("latin-1")
+    return f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
 
 
 def _header_lines(headers: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Return the headers as HTTP writes them: with the credentials, and without them."""
+    """Return the headers as HTTP writes them after another one: with the credentials, and without them."""
     lines = {name: f"{name}: {value}\r\n" for name, value in headers.items()}
     both = (lines, {**lines, "Authorization": ""})
-    return tuple(f"{''.join(each.values())}\r\n".encode("latin-1") for each in both)
+    return tuple(f"\r\n{''.join(each.values())}\r\n".encode("latin-1") for each in both)
 
 
 @lru_cache(16)  # to read the system's certificates takes as long as a hundred requests
@@ -160,14 +160,6 @@ def connect_error(error: BaseException, seconds: float | None = None) -> NotSent
 
     is_cut = isinstance(innermost(error), (ConnectionResetError, ssl.SSLEOFError))
     return (HandshakeCut if is_cut else NotSent)(reason(error, "connection", seconds))
-
-
-def is_worth_keeping(answer: Response) -> bool:
-    """Return whether to use the socket of this response again.
-
-    A load balancer may tie a socket to one node. If that is cut off from the others, a new socket finds another.
-    """
-    return answer.reusable and answer.status < 500
 
 
 def innermost(error: BaseException) -> BaseException:

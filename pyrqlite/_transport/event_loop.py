@@ -26,7 +26,6 @@ from pyrqlite._transport import (
     connect_error,
     host_line,
     is_timeout,
-    is_worth_keeping,
     keep_alive,
     next_probe_delay,
     reason,
@@ -92,7 +91,7 @@ class AsyncioTransport:
             if limit is not None:
                 limit.release()
         is_needed = limit is not None and not self._closed
-        if is_needed and is_worth_keeping(answer) and connection.has_sent_all:
+        if is_needed and answer.reusable and connection.has_sent_all:
             self._idle[node].append(connection)
         else:
             connection.close()

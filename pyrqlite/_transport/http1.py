@@ -14,6 +14,9 @@ from pyrqlite.node import EMBEDDED, Node
 # So many bytes may come in a row that are not part of the body.
 _MAX_OVERHEAD = 1 << 16
 _MAX_DIGITS = 20  # of a length without padding
+# From this status on, a socket is not used again. A load balancer may tie it to one node. If that is cut off from
+# the others, a new socket finds another.
+_UNWELL = 500
 
 
 class InvalidResponse(Exception):
@@ -53,7 +56,7 @@ class ResponseParser:
         if self._is_between_responses and self.download is None:
             rest = data.removeprefix(self._start)
             length, end, body = rest.partition(b"\r\n\r\n")
-            if length == b"%d" % len(body) and end and len(rest) < len(data):
+            if end and len(rest) < len(data) and length == str(len(body)).encode():
                 return Response(200, self._last_headers, body, self._node, True)
             head, end, body = data.partition(b"\r\n\r\n")
             if end and (parsed := _parse_head(head)) and parsed[2] == len(body):
@@ -61,7 +64,7 @@ class ResponseParser:
                 start = head.rstrip(b"0123456789")
                 if status == 200 and start.endswith(b"\r\nContent-Length: "):
                     self._start, self._last_headers = start, headers
-                return Response(status, headers, body, self._node, True)
+                return Response(status, headers, body, self._node, status < _UNWELL)
         return self._feed(data)
 
     def _feed(self, data: bytes) -> Response | None:
@@ -103,7 +106,7 @@ class ResponseParser:
         return self._collect(reusable=False)
 
     def _collect(self, *, reusable: bool) -> Response:
-        body = b"".join(self._body)
+        body, reusable = b"".join(self._body), reusable and self._status < _UNWELL
         response = Response(self._status, _decoded(self._headers), body, self._node, reusable)
         self.download = None
         self._overhead = 0

@@ -11,7 +11,6 @@ import time
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import lru_cache
-from functools import lru_cache
 from typing import Any
 
 from pyrqlite._forks import fork_barrier, with_lock

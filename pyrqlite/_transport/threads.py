@@ -31,7 +31,6 @@ from pyrqlite._transport import (
     TransportOptions,
     host_line,
     is_timeout,
-    is_worth_keeping,
     keep_alive,
     reason,
 )
@@ -237,7 +236,7 @@ class Urllib3Transport:
             raise
         idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
-        if not (is_needed and is_worth_keeping(answer)):
+        if not (is_needed and answer.reusable):
             connection.close()
         else:
             connection.idle_since = time.monotonic()

@@ -14,6 +14,7 @@ import sqlalchemy as sa
 import pyrqlite
 from pyrqlite import events
 from tests.support.servers import RunningServer
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 INSERT = "INSERT INTO log VALUES (?)"
 Install = Callable[[logging.Handler], None]
@@ -99,3 +100,21 @@ def test_a_listener_is_not_told_of_its_own_calls(
     connection.execute("SELECT 1")
     events.listeners.clear()
     assert lines(connection) == ["SELECT 1"]
+
+
+@pytest.mark.parametrize("world", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
+def test_a_warning_waits_for_the_end_of_its_call(
+    server: RunningServer, install: Install, world: World
+) -> None:
+    logger, happened = logging.getLogger("pyrqlite"), list[str]()
+    logger.setLevel(logging.WARNING)
+    install(Writer(happened.append))
+
+    def rows() -> Iterator[list[int]]:
+        logger.warning("warned")
+        happened.append("went on")
+        yield [1]
+
+    with closing(world.connect(server.url, autocommit=True)) as connection:
+        connection.executemany("INSERT INTO t VALUES (?)", rows())
+        assert happened == ["went on", "warned"]

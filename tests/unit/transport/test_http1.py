@@ -247,3 +247,21 @@ def test_a_repeated_head_is_parsed_once() -> None:
     assert [each.body for each in responses] == [b"ab", b"cd", b"ef", head + b"gh", b"ij"]
     assert responses[1].headers is responses[0].headers
     assert not responses[-1].reusable
+
+
+def test_a_repeated_head_is_not_mistaken() -> None:
+    parser, start = ResponseParser(EMBEDDED), b"HTTP/1.1 200 OK\r\nX-A: 1\r\nContent-Length: "
+
+    def seen(data: bytes) -> tuple[object, bytes] | None:
+        answer = parser.feed(data)
+        return None if answer is None else (answer.headers.get("x-a", ""), answer.body)
+
+    assert seen(start + b"1\r\n\r\na") == ("1", b"a")
+    assert seen(start + b"2\r\n\r\nbc") == ("1", b"bc")
+    assert seen(start + b"3\r\n\r\nde") is None
+    assert seen(b"f") == ("1", b"def")
+    assert seen(start + b"0") is None
+    assert seen(b"\r\n\r\n") == ("1", b"")
+    assert seen(start.replace(b"A: 1", b"A: 2") + b"1\r\n\r\ng") == ("2", b"g")
+    with pytest.raises(InvalidResponse):
+        parser.feed(b"1\r\n\r\nh")
