@@ -195,7 +195,7 @@ class BaseConnection(Generic[R]):
         valid.
         """
         if self._session is None:
-            raise closed_error()
+            self.session  # noqa: B018  (it raises, but a connection of version 2 opens again)
         if factory is not None:
             return factory(self)
         cursor = self._cursor_class(self, self.defaults.replace(**options) if options else None)
@@ -257,7 +257,7 @@ class BaseConnection(Generic[R]):
         :meta private:
         """
         if self._session is None:
-            raise closed_error()
+            raise ProgrammingError("Cannot operate on a closed database.")
         return self._session
 
     def _detach(self) -> EngineSession | None:
@@ -301,8 +301,3 @@ class BaseConnection(Generic[R]):
 
     def __getstate__(self) -> None:
         raise InterfaceError("a connection cannot be pickled: open one in each process")
-
-
-def closed_error() -> ProgrammingError:
-    """Return the error for the use of a closed connection."""
-    return ProgrammingError("Cannot operate on a closed database.")
