@@ -44,7 +44,7 @@ class SchemaCache:
         self.schema: Schema | None = None
         self.time = 0
         self.expires_at = 0.0
-        # A hash of the definitions and their version. Until `doubted_until` it is enough to compare that.
+        # A hash of the answer that has confirmed it last. Until `doubted_until` it is enough to compare it.
         self.digest = 0
         self.doubted_until = 0.0
         # The versions that other nodes than the leader have shown since it was loaded.

@@ -17,11 +17,12 @@ from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View
-from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in, schema_from_rows
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import OperationalError
 
-_DEFINITIONS_AND_VERSION = SCHEMA_QUERIES[:2]
+# A connection of the server with an old schema would tell old columns. Any read makes it load the new one.
+_RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
 
 
 def current_schema(session: Session) -> Flow[Schema | None]:
@@ -39,24 +40,30 @@ def current_schema(session: Session) -> Flow[Schema | None]:
 
 
 def _confirm(session: Session) -> Flow[bool]:
-    """Return whether the schema was only in doubt, and is that of the leader. This takes no Raft entry."""
+    """Return whether the schema was only in doubt, and is that of the leader. This takes no Raft entry.
+
+    Some programs do it for each statement. The server sends all definitions faster than it computes checksums.
+    """
     cache = session.database.schema_cache
-    if monotonic() >= cache.doubted_until:
+    if monotonic() >= cache.doubted_until or (schema := cache.schema) is None:
         return False
-    answer = yield from send_query(session, _DEFINITIONS_AND_VERSION)
-    if _digest(answer.results) == cache.digest:
-        cache.expires_at = cache.doubted_until  # 0 if it has expired meanwhile
+    results = (yield from send_query(session, SCHEMA_QUERIES[:2])).results
+    if first_error(results) is None:
+        objects, header = (result.values[0][0] for result in results)
+        digest = hash((objects, header))
+        if digest == cache.digest or describes(objects, header, schema):
+            cache.digest, cache.expires_at = (
+                digest,
+                cache.doubted_until,
+            )  # 0 if it has expired meanwhile
     return cache.is_fresh()
-
-
-def _digest(results: Sequence[Result]) -> int:
-    return hash(str([result.values for result in results[: len(_DEFINITIONS_AND_VERSION)]]))
 
 
 def _load(session: Session) -> Flow[list[str]]:
     """Put the schema in the cache. Return the statements that give tracked tables their triggers back."""
     cache = session.database.schema_cache
-    items: list[Item] = [*SCHEMA_QUERIES, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
+    changes = Changes(cache.schema)
+    items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
     try:
         answer = yield from send_query(session, items, "strong")
     except OperationalError as error:
@@ -64,12 +71,12 @@ def _load(session: Session) -> Flow[list[str]]:
             raise
         cache.put(None)
         return []
-    *results, capabilities, clock = answer.results
+    described, capabilities, clock = answer.results
     session.database.capabilities.record_result(capabilities)
-    schema, tracked = schema_from_results(results, cache.schema), tracking.names_in(clock)
+    schema, tracked = schema_in(changes, described), tracking.names_in(clock)
     session.database.created_tables.clear()
     cache.put(schema, session.database.clock.read(clock))
-    cache.digest = _digest(results)
+    cache.digest = 0
     session.database.clock.has_tracking = bool(tracked)
     return tracking.repairs(schema, tracked)
 
@@ -122,29 +129,28 @@ def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
     return bool(answer.results[0].check().values[0][0])
 
 
-def schema_from_results(results: Sequence[Result], previous: Schema | None) -> Schema:
-    """Return the schema from the results of SCHEMA_QUERIES. It shares what is the same with the previous one."""
-    texts = [result.check().values[0][0] for result in results]
-    return schema_from_rows(texts, previous)
+def schema_in(changes: Changes, result: Result) -> Schema:
+    """Return the schema from the result of this query. Raises the query's error."""
+    return changes.schema(result.check().values[0])
 
 
 def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema) -> Flow[Schema]:
     """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
-    [definitions] = (yield from send(SCHEMA_QUERIES[:1])).results
-    if objects_in(definitions.check().values[0][0]) == known.objects:
-        return known
-    return schema_from_results((yield from send(SCHEMA_QUERIES)).results, known)
+    changes = Changes(known)
+    [result] = (yield from send([changes.item])).results
+    found = schema_in(changes, result)
+    return known if found.objects == known.objects else found  # nodes count versions differently
 
 
 def schema_after(session: Session, items: Sequence[Item], *, has_keys_off: bool) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
-    request = SqlRequest()
-    given, described = request.extend(items), request.extend(SCHEMA_QUERIES)
+    request, changes = SqlRequest(), Changes(session.database.schema_cache.schema)
+    given, described = request.extend(items), request.add(changes.item)
     results = (yield from dry_run(session, request.items, has_keys_off=has_keys_off)).results
     error = first_error(results[given])
     if error is not None:
         raise error
-    return schema_from_results(results[described], session.database.schema_cache.schema)
+    return schema_in(changes, results[described])
 
 
 def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:
@@ -154,7 +160,7 @@ def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[
     """
     if view in schema.described:
         return
-    items: list[Item] = [SCHEMA_QUERIES[0], f"SELECT * FROM {quote_name(view.name)} LIMIT 0"]
+    items: list[Item] = [_RELOAD_SCHEMA, f"SELECT * FROM {quote_name(view.name)} LIMIT 0"]
     answer = yield from send_query(session, items, "strong")
     result = answer.results[-1]
     columns = [

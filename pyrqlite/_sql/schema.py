@@ -65,6 +65,8 @@ class SchemaObject:
     table: str  # to which it belongs; for a table or view its own name
     sql: str | None
     place: int = field(compare=False)  # its rowid, which nodes may count differently
+    # Of all objects of its table, and their places. Only the server computes it.
+    checksum: int | None = field(default=None, compare=False)
 
 
 Objects = Mapping[str, Sequence[SchemaObject]]  # by the folded name of their table or view

@@ -1,13 +1,18 @@
-"""The queries that describe a schema, and the model that their answers give."""
+"""The queries that describe a schema, and the model that their answers give.
+
+The server sends only the tables that have changed: the driver tells it a checksum of each one that it knows.
+"""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from itertools import starmap
 from typing import Any
 
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.layout import one_line
 from pyrqlite._sql.schema import (
     INTERNAL_PREFIX,
     Column,
@@ -24,21 +29,98 @@ SIZE_OF_TABLES = (
     "SELECT coalesce(sum(length(CAST(sql AS BLOB))), 0) FROM main.sqlite_schema"
     f" WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{INTERNAL_PREFIX}*'"
 )
-# One JSON text each. The first has to stay the first: it makes a connection with an old schema load the new one.
+# One JSON text each, for the {objects} and the {tables} that are asked for.
+# The first has to stay the first: it makes a connection with an old schema load the new one.
 # The pragmas leave out virtual tables and views, because a broken one would fail them all.
-SCHEMA_QUERIES: tuple[str, ...] = (
-    "SELECT json_group_array(json_array(type, name, tbl_name, sql, rowid)) FROM main.sqlite_schema",
+_QUERIES = (
+    "SELECT json_group_array(json_array(type, name, tbl_name, sql, s.rowid{more})) FROM {objects}",
     f"SELECT json_array(schema_version, foreign_keys, ({SIZE_OF_TABLES}))"
     " FROM pragma_schema_version, pragma_foreign_keys",
     "SELECT json_group_array(json_array(name, type, wr, strict, char(228) = char(196) COLLATE NOCASE))"
-    " FROM pragma_table_list WHERE schema = 'main'",
+    " FROM pragma_table_list AS t WHERE {tables}",
     'SELECT json_group_array(json_array(t.name, c.cid, c.name, c.type, c."notnull", c.dflt_value, c.pk,'
     " c.hidden)) FROM pragma_table_list AS t, pragma_table_xinfo(t.name, 'main') AS c"
-    " WHERE t.schema = 'main' AND t.type = 'table'",
+    " WHERE {tables} AND t.type = 'table'",
     'SELECT json_group_array(json_array(t.name, i.name, i."unique", i.origin, i.partial, c.seqno, c.cid,'
     " c.name, c.coll)) FROM pragma_table_list AS t, pragma_index_list(t.name, 'main') AS i,"
-    " pragma_index_xinfo(i.name, 'main') AS c WHERE t.schema = 'main' AND t.type = 'table' AND c.key",
+    " pragma_index_xinfo(i.name, 'main') AS c WHERE {tables} AND t.type = 'table' AND c.key",
 )
+SCHEMA_QUERIES = tuple(
+    each.format(more="", objects="main.sqlite_schema AS s", tables="t.schema = 'main'")
+    for each in _QUERIES
+)
+
+# SQLite has no hash function. This one takes 7 bytes of a text as a number, which JSON5 reads in hexadecimal.
+_PRIME, _FACTOR, _BYTES_AT_ONCE = 2**47 - 115, 46_337, 56
+# Each step copies the rest of the text. So the checksum is only of its start, and a longer text is always sent.
+_MOST_BYTES = 32_768
+
+
+def _next_checksum() -> str:
+    value = "v"
+    for start in range(1, _BYTES_AT_ONCE, 7):
+        value = f"({value}*{_FACTOR}+(('0x0'||hex(substr(rest,{start},7)))->>'$'))%{_PRIME}"
+    return value
+
+
+@cache
+def _changes_query() -> str:
+    described = (
+        each.format(
+            more=", checksum",
+            objects="main.sqlite_schema AS s JOIN _pyrqlite_sums"
+            " ON tbl_name COLLATE NOCASE = owner AND NOT is_known",
+            tables="t.schema = 'main' AND t.name COLLATE NOCASE"
+            " NOT IN (SELECT owner FROM _pyrqlite_sums WHERE is_known)",
+        )
+        for each in _QUERIES
+    )
+    return one_line(f"""
+        WITH RECURSIVE _pyrqlite_steps (owner, place, rest, v) AS (
+            SELECT tbl_name, rowid, substr(CAST(sql AS BLOB), 1, {_MOST_BYTES}),
+                -- Its tables are described in another way if an extension has replaced NOCASE.
+                2 * octet_length(sql) + (char(228) = char(196) COLLATE NOCASE)
+            FROM main.sqlite_schema WHERE sql NOT NULL
+            UNION ALL
+            SELECT owner, place, substr(rest, {_BYTES_AT_ONCE + 1}), {_next_checksum()}
+            FROM _pyrqlite_steps WHERE length(rest)
+        ),
+        _pyrqlite_sums AS MATERIALIZED (
+            SELECT owner, checksum, checksum IN (SELECT value FROM json_each(?1)) AS is_known FROM (
+                -- With a factor for each object, two changes do not cancel each other.
+                SELECT owner, sum((v * (place % 30011 + 1) + place) % {_PRIME}) AS checksum
+                FROM _pyrqlite_steps WHERE NOT length(rest) GROUP BY owner COLLATE NOCASE
+            )
+        )
+        SELECT {", ".join(f"({each})" for each in described)},
+            (SELECT json_group_array(value) FROM json_each(?1)
+                WHERE value NOT IN (SELECT checksum FROM _pyrqlite_sums))
+    """)
+
+
+class Changes:
+    """A query for the tables and views that are not as in a `known` schema, with their indexes and triggers."""
+
+    def __init__(self, known: Schema | None) -> None:
+        self._known = known
+        self._checksums = {
+            name: own[0].checksum
+            for name, own in (known.objects.items() if known else ())
+            if own[0].checksum is not None
+            and all(4 * len(each.sql or "") <= _MOST_BYTES for each in own)
+        }
+
+    @property
+    def item(self) -> list[str]:
+        """The text and its parameter."""
+        return [_changes_query(), json.dumps([*self._checksums.values()], separators=(",", ":"))]
+
+    def schema(self, row: Sequence[str]) -> Schema:
+        """Return the schema from the one row of the answer. If nothing has changed, that is the known one."""
+        *answers, missed = row
+        gone = {*json.loads(missed)}
+        kept = (name for name, checksum in self._checksums.items() if checksum not in gone)
+        return schema_from_rows(answers, self._known, kept)
 
 
 def objects_in(answer: str) -> dict[str, Sequence[SchemaObject]]:
@@ -47,6 +129,12 @@ def objects_in(answer: str) -> dict[str, Sequence[SchemaObject]]:
     for each in sorted(starmap(SchemaObject, json.loads(answer)), key=_order):
         found.setdefault(fold(each.table), []).append(each)
     return {**found}
+
+
+def describes(objects: str, header: str, schema: Schema) -> bool:
+    """Return whether the answers to the first two of SCHEMA_QUERIES are those of this schema."""
+    expected = [schema.version, schema.enforces_foreign_keys, schema.size_of_tables]
+    return json.loads(header) == expected and objects_in(objects) == schema.objects
 
 
 def _order(found: SchemaObject) -> tuple[int, int]:

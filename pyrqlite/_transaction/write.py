@@ -11,7 +11,7 @@ from pyrqlite._database.outcome import PendingRowid
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.reservations import KeyedRows, KeyTakenError, check_key_taken
-from pyrqlite._database.schema import schema_from_results
+from pyrqlite._database.schema import schema_in
 from pyrqlite._database.send_write import MOST_PREPARATIONS
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._plan.counts import NO_ROWID, set_rowid
@@ -19,7 +19,7 @@ from pyrqlite._plan.packing.returning import makes_key
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.provisional import check_use
 from pyrqlite._protocol.messages import Result, item
-from pyrqlite._sql.schema_queries import SCHEMA_QUERIES
+from pyrqlite._sql.schema_queries import Changes
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.digest import Told
 from pyrqlite._transaction.keys import assume_free, choose_keys, refuse_sequence_read
@@ -197,7 +197,9 @@ def _run(
         return Outcome()
     log, request = transaction.log, SqlRequest()
     own = request.extend(write.items)
-    described = request.extend(SCHEMA_QUERIES if write.changes_schema else ())
+    known = transaction.schema or session.database.schema_cache.schema
+    changes = Changes(known) if write.changes_schema else None
+    described = request.extend([changes.item] if changes else ())
     found = yield from transaction.run_after_writes(request.items)
     results, read = found.results[own], partial(_rows_of, read_results)
     try:
@@ -214,9 +216,8 @@ def _run(
         log.add_result(write)
     elif write.is_dml:
         log.assume(write, write.access.wide)
-    if answers := found.results[described]:
-        previous = transaction.schema or session.database.schema_cache.schema
-        write.schema_after = schema_from_results(answers, previous)
+    if changes and (answers := found.results[described]):
+        write.schema_after = schema_in(changes, answers[0])
     return outcome
 
 

@@ -1,0 +1,92 @@
+"""The query for what has changed gives the same schema as the queries for all of it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import apsw
+import pytest
+
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import Changes
+from tests.unit.sql.sqlite_oracle import schema_of
+
+TRIGGER = "CREATE TRIGGER {} AFTER INSERT ON Doc BEGIN UPDATE doc SET n = n + {}; END"
+LONG = f"CREATE VIEW long AS SELECT '{'é' * 20_000}' AS {{}}"
+TABLES = f"""
+CREATE TABLE untouched (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE);
+CREATE TABLE doc (id TEXT PRIMARY KEY, n INT CHECK (n < 9), "größe" DEFAULT '{{}}');
+CREATE TABLE part (doc REFERENCES doc (id) ON DELETE CASCADE, n, PRIMARY KEY (doc, n)) WITHOUT ROWID;
+CREATE INDEX by_n ON doc (n);
+CREATE VIEW docs AS SELECT id FROM doc;
+CREATE VIRTUAL TABLE search USING fts5(body);
+{TRIGGER.format("a", 1)}; {TRIGGER.format("b", 2)};
+"""
+CHANGES = {
+    "table": "CREATE TABLE new (a UNIQUE)",
+    "dropped table": "DROP TABLE part",
+    "dropped index": "DROP INDEX by_n",
+    "dropped virtual table": "DROP TABLE search",
+    "view for table": "DROP TABLE part; CREATE VIEW part AS SELECT 1",
+    # These keep all lengths, and the rowids in sqlite_schema.
+    "column": "ALTER TABLE doc RENAME COLUMN id TO di",
+    "letter": 'ALTER TABLE doc RENAME COLUMN "größe" TO "grüße"',
+    "case": "ALTER TABLE doc RENAME COLUMN n TO N",
+    "name": "ALTER TABLE doc RENAME TO cod",
+    "trigger": f"DROP TRIGGER b; {TRIGGER.format('b', 3)}",
+    "swap": f"DROP TRIGGER a; DROP TRIGGER b; {TRIGGER.format('a', 2)}; {TRIGGER.format('b', 1)}",
+    "order": f"DROP TRIGGER a; DROP TRIGGER b; {TRIGGER.format('b', 2)}; {TRIGGER.format('a', 1)}",
+}
+
+
+def load(database: apsw.Connection, known: Schema | None) -> tuple[Schema, str]:
+    """Return the schema, and the text that has come for it."""
+    changes = Changes(known)
+    text, *values = changes.item
+    row: Any = database.execute(text, values).get
+    return changes.schema(row), "".join(row)
+
+
+def summary(schema: Schema) -> object:
+    tables = {
+        name: (
+            each.kind,
+            each.sql,
+            each.without_rowid,
+            each.columns,
+            each.indexes,
+            len(each.triggers),
+        )
+        for name, each in schema.tables.items()
+    }
+    triggers = {name: [each.sql for each in on] for name, on in schema.triggers.items()}
+    views = {name: each.sql for name, each in schema.views.items()}
+    places = {each.name: each.place for own in schema.objects.values() for each in own}
+    return schema.version, schema.size_of_tables, schema.objects, places, tables, triggers, views
+
+
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16le"])
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_only_what_has_changed_is_sent_and_parsed(change: str, encoding: str) -> None:
+    database = apsw.Connection(":memory:")
+    database.execute(f"PRAGMA encoding = '{encoding}'; {TABLES}")
+    first, _ = load(database, None)
+    assert summary(first) == summary(schema_of(database))
+    database.execute(change)
+    second, sent = load(database, first)
+    assert summary(second) == summary(schema_of(database)) != summary(first)
+    assert "untouched" not in sent
+    assert second.tables["untouched"] is first.tables["untouched"]
+    third, sent = load(database, second)
+    assert third is second
+    assert "CREATE" not in sent
+
+
+def test_the_end_of_a_long_text_and_new_rowids_are_changes() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute(f"{TABLES}; {LONG.format('a')}")
+    schema, _ = load(database, None)
+    for change in (f"DROP VIEW long; {LONG.format('b')}", "DROP TABLE untouched; VACUUM"):
+        database.execute(change)
+        schema, _ = load(database, schema)
+        assert summary(schema) == summary(schema_of(database))
