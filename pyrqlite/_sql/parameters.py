@@ -65,10 +65,12 @@ class Placeholders:
 
     def arrange(self, parameters: Parameters | None) -> Sequence[object]:
         """Return the values in the order of their numbers. Raises ProgrammingError if they do not fit."""
-        if type(parameters) is not tuple and type(parameters) is not list:
+        if parameters is None:
+            parameters = ()
+        if not isinstance(parameters, (tuple, list)):
             if isinstance(parameters, Mapping):
                 return self._by_names(parameters)
-            parameters = () if parameters is None else _as_sequence(parameters)
+            parameters = _as_sequence(parameters)
         if self._is_numeric:
             return self._by_numbers(parameters)
         if not self._is_positional:
