@@ -2,13 +2,17 @@
 PYTHON ?= python3
 ENVIRONMENTS = test test-slow test-quick lint docs format benchmark oldest latest django6 package constraints
 
-.PHONY: help clean demo logs programs $(ENVIRONMENTS)
+.PHONY: help check clean demo logs programs $(ENVIRONMENTS)
 
 help: .venv-tox/installed
 	@.venv-tox/bin/tox list
 
 $(ENVIRONMENTS): .venv-tox/installed
 	.venv-tox/bin/tox run -e $@ -- $(ARGS)
+
+# Both at once, since mypy uses only one core.
+check: .venv-tox/installed
+	.venv-tox/bin/tox run-parallel --parallel all --parallel-live -e lint,test
 
 # tox reports Ctrl-C as a failure. So it only installs these two, and its output is shown only after an error.
 INSTALL = echo "Installing into .tox/$@ ..."; trap 'exit 0' INT; \

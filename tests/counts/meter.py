@@ -6,7 +6,16 @@ import cProfile
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+import pytest
+
 from pyrqlite import events
+
+# For long loops. With foreign keys they cost more, so that is the harder case.
+keys_off_is_slow = pytest.mark.parametrize(
+    "shared_url",
+    [pytest.param(False, id="keys_off", marks=pytest.mark.slow), pytest.param(True, id="keys_on")],
+    indirect=True,
+)
 
 
 def is_logged(request: events.SentRequest) -> bool:

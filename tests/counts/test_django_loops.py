@@ -16,7 +16,7 @@ from django.db.models import F
 
 from pyrqlite._database.locks import MOST_TICKETS
 from tests.counts import catalog
-from tests.counts.meter import assert_linear
+from tests.counts.meter import assert_linear, keys_off_is_slow
 
 pytestmark = pytest.mark.parametrize(
     ("model", "size", "rows"),
@@ -76,6 +76,7 @@ def skip_duplicate(objects: Any, n: int) -> None:
     "step",
     [create, save, get_or_create, update_or_create, increment, delete, upsert, skip_duplicate],
 )
+@keys_off_is_slow
 def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int, rows: int) -> None:
     table, done = model._meta.db_table, []
     catalog.create(url, table, rows)
@@ -96,6 +97,7 @@ def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int,
     assert catalog.count_changes(url, table, rows) == len(done)
 
 
+@keys_off_is_slow
 def test_loaddata(url: str, model: Any, size: int, rows: int, tmp_path: Path) -> None:
     table, done = model._meta.db_table, list[int]()
     catalog.create(url, table, rows)

@@ -12,7 +12,7 @@ from sqlalchemy.dialects.sqlite import insert
 from sqlalchemy.orm import DeclarativeBase, Session, mapped_column
 
 from tests.counts import catalog
-from tests.counts.meter import assert_linear
+from tests.counts.meter import assert_linear, keys_off_is_slow
 
 
 class Item(DeclarativeBase):
@@ -56,6 +56,7 @@ def upsert(session: Session, model: Any, n: int) -> None:
 
 @pytest.mark.parametrize("model", [Article, Document])
 @pytest.mark.parametrize("step", [add, change, delete, upsert])
+@keys_off_is_slow
 def test_loop(url: str, model: Any, step: Callable[[Session, Any, int], None]) -> None:
     catalog.create(url, model.__tablename__, catalog.ROWS, is_deferred=False)
     engine, done = sa.create_engine(url.replace("http", "rqlite", 1)), []

@@ -1,7 +1,8 @@
 """Django's own test suite on this backend: python -m tests.django.suite [options] [LABEL...]
 
 The tests are those of the installed Django's source distribution, which pip downloads into .cache/ once. Without
-labels it runs those that a database backend must pass; `--all` takes everything that uses a database.
+labels it runs those that a database backend must pass; `--quick` takes half as long, and `--all` takes
+everything that uses a database.
 """
 
 from __future__ import annotations
@@ -23,11 +24,14 @@ import django
 ROOT = Path(__file__).parents[2]
 CACHE = ROOT / ".cache"
 
-MINIMUM = """
-aggregation annotations backends basic bulk_create composite_pk constraints db_functions delete_regress
-expressions fixtures get_or_create indexes inspectdb introspection lookup migrations model_fields
-multiple_database prefetch_related queries schema select_for_update timezones transaction_hooks transactions
+# The longest labels come first, so that all processes end at about the same time.
+QUICK = """
+schema model_fields backends db_functions aggregation bulk_create composite_pk constraints delete_regress
+expressions get_or_create indexes introspection lookup select_for_update timezones
+transaction_hooks transactions
 """
+MINIMUM = f"""
+migrations queries prefetch_related multiple_database fixtures annotations inspectdb basic {QUICK}"""
 OTHERS = """
 aggregation_regress async cache contenttypes_tests custom_columns custom_lookups custom_managers custom_methods
 custom_migration_operations custom_pk datatypes dates datetimes db_typecasts db_utils defer defer_regress delete
@@ -123,6 +127,7 @@ def main(arguments: list[str] | None = None) -> int:
     """Run what the command line asks for; the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.django.suite", description=__doc__)
     parser.add_argument("labels", nargs="*", metavar="LABEL")
+    parser.add_argument("--quick", action="store_true", help="the labels of `make test`")
     parser.add_argument("--all", action="store_true", help="all labels that use a database")
     parser.add_argument(
         "--url", action="append", default=[], help="a server to use and to empty; give two"
@@ -132,7 +137,8 @@ def main(arguments: list[str] | None = None) -> int:
     given = parser.parse_args(arguments)
     if len(given.url) not in (0, 2):
         parser.error("the suite needs two databases: give --url twice")
-    labels = given.labels or (MINIMUM + OTHERS if given.all else MINIMUM).split()
+    usual = QUICK if given.quick else MINIMUM
+    labels = given.labels or (MINIMUM + OTHERS if given.all else usual).split()
     tests = given.tests or tests_of_django()
     failed = []
     with ThreadPoolExecutor(1 if given.url else given.parallel) as pool:

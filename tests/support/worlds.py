@@ -232,3 +232,14 @@ ASYNCIO = World("asyncio", connect, run_transaction)
 def one_world() -> World:
     """For modules whose tests need not run twice: `world = one_world`."""
     return SYNC
+
+
+@pytest.fixture(
+    name="world",
+    params=[SYNC, pytest.param(ASYNCIO, marks=pytest.mark.slow)],
+    ids=lambda world: world.name,
+)
+def asyncio_is_slow(request: pytest.FixtureRequest) -> World:
+    """For modules that test only flows, which both worlds share: `world = asyncio_is_slow`."""
+    chosen: World = request.param
+    return chosen

@@ -9,7 +9,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, RowcountWarning, SerializationError
+from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect, query, without_assertions
+
+world = asyncio_is_slow
 
 
 @pytest.fixture(params=["asserted", "unasserted"])

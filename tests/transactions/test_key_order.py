@@ -11,8 +11,10 @@ import pytest
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError
 from tests.support.servers import RunningServer
+from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect, counting, query
 
+world = asyncio_is_slow
 ADD = "INSERT INTO outbox (n) VALUES (?)"
 
 
