@@ -135,7 +135,8 @@ class Commit:
         if others := [each.id for each in self._lock.tickets if each is not turn]:
             items.append(tickets.release(others))
         # Other transactions that read these regions conflict with this one.
-        shared = log.read_set.shown_of(log.write_set)
+        # In the queue, the name of EVERYTHING is the lock of the database, which may be this one's own.
+        shared = log.read_set.shown_of(log.write_set) - {EVERYTHING}
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
         if asks_queue:

@@ -208,3 +208,14 @@ def test_after_an_empty_block_a_missing_table_begins_no_transaction(connect: Con
     with pytest.raises(OperationalError, match="no such table"):
         migration.execute("INSERT INTO missing VALUES (1)")
     assert not migration.in_transaction
+
+
+def test_a_migration_does_not_take_its_own_lock_for_a_rival(one: Connection) -> None:
+    for name in ("c", "d", "e"):
+        with one.migration():
+            one.execute(f"ALTER TABLE t ADD COLUMN {name}")
+        one.execute(f"UPDATE t SET {name} = a")
+        one.execute(f"CREATE TABLE new_{name} AS SELECT * FROM t")
+        query(one, "SELECT name FROM sqlite_schema")
+        one.commit()
+        assert not one.session.contended_names
