@@ -1,7 +1,5 @@
 """pyrqlite: a PEP 249 driver for rqlite, the distributed database of SQLite nodes kept in step by Raft."""
 
-from importlib import import_module
-from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from pyrqlite._forks import fork_barrier as _fork_barrier
@@ -141,6 +139,10 @@ _MODULES = (
 if not TYPE_CHECKING:  # else type checkers would accept every name
 
     def __getattr__(name: str) -> object:
+        with _fork_barrier():
+            from importlib import import_module
+            from importlib.util import find_spec
+
         if name in __all__:
             for module in _MODULES:
                 with _fork_barrier():

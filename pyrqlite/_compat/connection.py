@@ -19,7 +19,7 @@ from pyrqlite._compat.functions import Function, Functions
 from pyrqlite._compat.interrupts import Interrupts
 from pyrqlite._compat.paths import DatabaseName, open_target
 from pyrqlite._compat.sandbox_run import Sandboxes
-from pyrqlite._compat.standard import StandardConnection, init_connection
+from pyrqlite._compat.standard import OfDriver, StandardConnection, init_connection
 from pyrqlite._compat.total_changes import TotalChanges
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.settings import configure_foreign_keys
@@ -59,7 +59,7 @@ _FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
 _HARMLESS = dict.fromkeys((1004, 1005, 1006, 1007, 1008, 1010, 1016), False) | {1017: True}
 
 
-class Connection(pyrqlite.Connection, StandardConnection):  # type: ignore[misc]  # all methods are the driver's
+class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ignore[misc]  # all methods are the driver's
     """The driver's connection, with the methods that only `sqlite3` has."""
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor

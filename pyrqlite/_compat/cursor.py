@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any, Self
 
 import pyrqlite
 from pyrqlite._compat.catalog import as_in_file
+from pyrqlite._compat.describer import describe, init_cursor
 from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.sandbox_run import SandboxRun, used_function
-from pyrqlite._compat.standard import StandardCursor, describe, init_cursor
+from pyrqlite._compat.standard import OfDriver, StandardCursor
 from pyrqlite._compat.values import adapted, converted, converters_of
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.prepare import adapt_row, adapt_rows
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from pyrqlite._compat.connection import Connection
 
 
-class Cursor(pyrqlite.Cursor, StandardCursor):  # type: ignore[misc]  # all methods are the driver's
+class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  # all methods are the driver's
     """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
 
     _connection: Connection

@@ -7,21 +7,33 @@ attribute of a subclass can collide with one of the driver.
 
 from __future__ import annotations
 
-import inspect
 from abc import ABCMeta
 from collections.abc import Callable
 from functools import cache
-from typing import Any
+from types import MethodDescriptorType, WrapperDescriptorType
+from typing import TYPE_CHECKING, Any
 
-from pyrqlite._compat import connection as driver
-from pyrqlite._compat import cursor as driver_cursor
 from pyrqlite._compat.paths import DatabaseName, redirected_path
 from pyrqlite._compat.standard import (
+    OfDriver,
     StandardConnection,
     StandardCursor,
     init_connection,
-    init_cursor,
 )
+from pyrqlite._forks import fork_barrier
+
+if TYPE_CHECKING:
+    from pyrqlite._compat import connection as driver
+    from pyrqlite._compat import cursor as driver_cursor
+
+
+@cache
+def _module(name: str) -> Any:
+    """Return a module of this package that needs the driver. The first connection to a cluster imports it."""
+    with fork_barrier():
+        from importlib import import_module
+
+        return import_module(f"{__package__}.{name}")
 
 
 def _passes_on(cls: type[Any]) -> type[Any]:
@@ -29,7 +41,7 @@ def _passes_on(cls: type[Any]) -> type[Any]:
     for name, member in vars(cls.__mro__[1]).items():
         if name in vars(cls) or (name.startswith("_") and name not in _SPECIAL_METHODS):
             continue
-        if inspect.ismethoddescriptor(member):
+        if isinstance(member, MethodDescriptorType | WrapperDescriptorType):
             setattr(cls, name, _method(name, member))
         elif not name.endswith(("Error", "Warning")):
             setattr(cls, name, _attribute(name, member))
@@ -78,8 +90,8 @@ class Cursor(StandardCursor, metaclass=ABCMeta):
         if inner is None:
             super().__init__(connection)
         else:
-            init_cursor(self)
-            self._pyrqlite, self._pyrqlite_owner = driver_cursor.Cursor(inner), connection
+            _module("describer").init_cursor(self)
+            self._pyrqlite, self._pyrqlite_owner = _module("cursor").Cursor(inner), connection
 
     @property
     def connection(self) -> Any:
@@ -100,7 +112,7 @@ class Connection(StandardConnection, metaclass=ABCMeta):
     def __init__(self, database: DatabaseName, *arguments: Any, **options: Any) -> None:
         if isinstance(self, OnCluster) or redirected_path(database) is not None:
             init_connection(self)
-            self._pyrqlite = driver.Connection(database, *arguments, **options)
+            self._pyrqlite = _module("connection").Connection(database, *arguments, **options)
         else:
             self._pyrqlite = None
             super().__init__(database, *arguments, **options)
@@ -131,7 +143,7 @@ class Connection(StandardConnection, metaclass=ABCMeta):
         if source is not None:
             source.backup(_inner(target) or target, **options)
         else:
-            driver.copy_pages(self, _inner(target) or target, options)
+            _module("connection").copy_pages(self, _inner(target) or target, options)
 
 
 class OnCluster(Connection):
@@ -140,9 +152,10 @@ class OnCluster(Connection):
 
 def _inner(connection: Any) -> driver.Connection | None:
     """Return the driver's connection that this one is, or has."""
-    if isinstance(connection, driver.Connection):
-        return connection
-    found: driver.Connection | None = getattr(connection, "_pyrqlite", None)
+    is_own = isinstance(connection, OfDriver) and isinstance(connection, StandardConnection)
+    found: driver.Connection | None = (
+        connection if is_own else getattr(connection, "_pyrqlite", None)
+    )
     return found
 
 
@@ -161,7 +174,7 @@ def with_stand_in(factory: Callable[..., Any], stand_in: Any) -> Callable[..., A
     """Return a factory of the program. If it is a subclass of a C class, the stand-in comes between the two."""
     if not isinstance(factory, type) or stand_in in factory.__mro__:
         return factory
-    if issubclass(factory, driver.Connection | driver_cursor.Cursor):
+    if issubclass(factory, OfDriver):
         return factory
     if factory in stand_in.__mro__:
         return stand_in  # type: ignore[no-any-return]  # mypy cannot hash a class for the cache

@@ -6,7 +6,6 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
-from urllib.parse import parse_qs, unquote
 
 from pyrqlite.errors import OperationalError
 
@@ -79,6 +78,8 @@ def make_placeholder(path: str) -> None:
 
 
 def _split_uri(name: str) -> tuple[str, dict[str, str]]:
+    from urllib.parse import parse_qs, unquote  # each redirected process imports this module
+
     path, _, query = name.removeprefix("file:").partition("#")[0].partition("?")
     if path.startswith("//"):  # the host is empty, or localhost
         path = "/" + path[2:].partition("/")[2]

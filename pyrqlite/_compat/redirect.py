@@ -6,12 +6,10 @@ reads it. The passwords are in another one: tools that print the environment hid
 
 from __future__ import annotations
 
-import _sqlite3
 import atexit
 import json
 import os
 import shlex
-import sqlite3
 import sys
 import tempfile
 from contextlib import closing, suppress
@@ -19,7 +17,7 @@ from functools import cache
 from typing import Any, Self
 
 import pyrqlite
-from pyrqlite._compat import facade
+from pyrqlite._compat.patch import PASSWORDS, VARIABLE, patch
 from pyrqlite._compat.paths import (
     DatabaseName,
     Password,
@@ -28,14 +26,10 @@ from pyrqlite._compat.paths import (
     redirected_path,
     routes,
 )
-from pyrqlite._compat.standard import StandardConnection, StandardCursor, standard_connect
 from pyrqlite.errors import InterfaceError, OperationalError, hides_locals
 from pyrqlite.options import split_password
 
-_VARIABLE = "PYRQLITE_REDIRECTS"
-_PASSWORDS = "PYRQLITE_REDIRECT_PASSWORDS"
 _STARTUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "startup")
-_PLACE_OF_FACTORY = 4  # among the arguments after the database
 
 
 class Redirection:
@@ -138,7 +132,7 @@ def _check_data(path: str, connection: pyrqlite.Connection, cluster: str) -> Non
 
 def _publish() -> None:
     """Bring `sqlite3` and the environment up to date with the routes."""
-    _patch()
+    patch()
     others = [
         each for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each != _STARTUP
     ]
@@ -150,47 +144,14 @@ def _publish() -> None:
         if password is not None
     }
     for name, value in (
-        (_VARIABLE, places and json.dumps(places)),
-        (_PASSWORDS, passwords and json.dumps(passwords)),
+        (VARIABLE, places and json.dumps(places)),
+        (PASSWORDS, passwords and json.dumps(passwords)),
         ("PYTHONPATH", os.pathsep.join(folders)),
     ):
         if value:
             os.environ[name] = value
         else:
             os.environ.pop(name, None)
-
-
-@hides_locals
-def inherit() -> None:
-    """Take the routes of the parent process."""
-    passwords = json.loads(os.environ.get(_PASSWORDS, "{}"))
-    for path, (url, marker) in json.loads(os.environ[_VARIABLE]).items():
-        routes[path] = Route(url, passwords.get(path), marker)
-    _patch()
-
-
-def _patch() -> None:
-    for module in (_sqlite3, sqlite3.dbapi2, sqlite3):
-        vars(module).update(_REDIRECTING if routes else _STANDARD)
-
-
-def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
-    """Open a connection, as `sqlite3.connect` does: to a cluster if the file is redirected."""
-    if len(arguments) > _PLACE_OF_FACTORY:
-        factory = arguments[_PLACE_OF_FACTORY]
-    else:
-        factory = options.get("factory", StandardConnection)
-    if factory is StandardConnection or redirected_path(database) is not None:
-        factory = facade.with_stand_in(factory, facade.Connection)
-    return factory(database, *arguments, **options)
-
-
-_STANDARD = {
-    "connect": standard_connect,
-    "Connection": StandardConnection,
-    "Cursor": StandardCursor,
-}
-_REDIRECTING = {"connect": _connect, "Connection": facade.Connection, "Cursor": facade.Cursor}
 
 
 @cache

@@ -144,6 +144,26 @@ def test_the_sitecustomize_of_the_program_runs_too(
     assert done.stdout == "True\n"
 
 
+def test_the_first_connection_to_the_cluster_imports_the_driver(server: RunningServer) -> None:
+    program = """if True:
+        import atexit, sqlite3, sys
+
+        @atexit.register  # it runs after the exit handlers of the driver
+        def add():
+            connection.execute("INSERT INTO t VALUES (1)")
+            connection.commit()
+
+        sqlite3.connect("other.db").execute("CREATE TABLE t (a)").connection.close()
+        print("pyrqlite.connection" in sys.modules)
+        connection = sqlite3.connect("app.db")
+        connection.execute("CREATE TABLE t (a)")
+        print("pyrqlite.connection" in sys.modules)
+    """
+    done = run(server.url, sys.executable, "-c", program)
+    assert done.stdout.split() == ["False", "True"], done.stderr
+    assert on_cluster(server, "SELECT a FROM t") == [(1,)]
+
+
 def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: RunningServer) -> None:
     venv.create("bare")
     only_first = 'PYTHONPATH="${PYTHONPATH%%:*}" exec bare/bin/python -c "$0"'

@@ -3,7 +3,6 @@
 It may be any Python, also one without the driver, so the syntax here is old.
 """
 
-import importlib
 import json
 import os
 import sys
@@ -27,7 +26,7 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
 
 def _redirect(routes: str) -> None:
     try:
-        from pyrqlite._compat.redirect import inherit
+        from pyrqlite._compat.patch import inherit
     except Exception as error:  # also a SyntaxError of an old Python
         _refuse_files(list(json.loads(routes)), str(error))
     else:
@@ -40,7 +39,7 @@ def _run_hidden_module() -> None:
     sys.path[:] = [each for each in sys.path if os.path.abspath(each) != folder]
     this = sys.modules.pop(__name__)
     try:
-        importlib.import_module(__name__)
+        __import__(__name__)
     except ModuleNotFoundError as error:
         if error.name != __name__:
             raise
