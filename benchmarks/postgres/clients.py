@@ -1,4 +1,4 @@
-"""The clients of both systems, with transactions."""
+"""The clients of both systems, for threads and for tasks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ import psycopg
 import pyrqlite
 from benchmarks.clients import Cursors
 from benchmarks.data import Row, Value
-from benchmarks.postgres.workloads import Workload
+from benchmarks.postgres.workloads import Single, Workload
+from pyrqlite import aio
 
 _CONFLICTS = (
     pyrqlite.SerializationError,
@@ -37,6 +38,18 @@ class Transactions(Cursors):
                 self._connection.rollback()
             sleep(uniform(0, min(0.05, 0.002 * 2**conflicts)))
             conflicts += 1
+
+    def run(self, single: Single, dice: Random, number: int) -> None:
+        """Run one statement, and fetch its row if it is a query."""
+        sql, values = single(dice, number)
+        if sql.startswith("SELECT"):
+            [_] = self.query(sql, values)
+        else:
+            self.execute(sql, values)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
 
 
 class Psycopg(Transactions):
@@ -69,3 +82,31 @@ def connect(url: str, *, autocommit: bool) -> Transactions:
     return Transactions(
         pyrqlite.connect(url, isolation_level="AUTOCOMMIT" if autocommit else "SERIALIZABLE")
     )
+
+
+class AsyncClient:
+    """The connection of one task, in autocommit mode."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._is_psycopg = isinstance(connection, psycopg.AsyncConnection)
+
+    @classmethod
+    async def connect(cls, url: str) -> AsyncClient:
+        """Return a client of the system at this URL."""
+        if url.startswith("postgresql:"):
+            return cls(await psycopg.AsyncConnection.connect(url, autocommit=True))
+        return cls(await aio.connect(url, autocommit=True))
+
+    async def run(self, single: Single, dice: Random, number: int) -> None:
+        """Run one statement, and fetch its row if it is a query."""
+        sql, values = single(dice, number)
+        cursor = await self._connection.execute(
+            _translate(sql) if self._is_psycopg else sql, values
+        )
+        if sql.startswith("SELECT"):
+            [_] = await cursor.fetchall() if self._is_psycopg else cursor.fetchall()
+
+    async def close(self) -> None:
+        """Close the connection."""
+        await self._connection.close()

@@ -12,10 +12,10 @@ from statistics import median
 
 import psycopg
 
-from benchmarks.cases import CASES
 from benchmarks.postgres.process import running_system
+from benchmarks.postgres.rows import ROWS
 from benchmarks.postgres.server import find_programs, postgres
-from benchmarks.postgres.system import TRANSACTIONS, Sample, System
+from benchmarks.postgres.system import Sample, System
 from benchmarks.ratios import times_faster
 from benchmarks.servers import Server, rqlited
 from benchmarks.subjects import ROOT
@@ -24,8 +24,9 @@ from pyrqlite.local_cluster import find_rqlited
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
-    names = [*TRANSACTIONS, *CASES]
-    parser.add_argument("--rounds", type=int, default=9, help="more are surer (default 9)")
+    names = [*ROWS]
+    parser.add_argument("--rounds", type=int, default=19, help="more are surer (default 19)")
+    parser.add_argument("--seconds", type=float, default=0.5, help="of a round (default 0.5)")
     parser.add_argument("--cases", nargs="+", choices=names, default=names, metavar="CASE")
     parser.add_argument(
         "--before", type=Path, metavar="TREE", help="a checkout whose driver replaces PostgreSQL"
@@ -46,11 +47,13 @@ def run(options: argparse.Namespace) -> None:
             "pyrqlite": stack.enter_context(running_system(server.url, ROOT)),
             other: stack.enter_context(running_system(url, options.before or ROOT)),
         }
-        print(f"{server.name}, {options.rounds} rounds")
-        print("Operations in a second (conflicts and Raft entries for each)")
-        print(f"{'':14}{'pyrqlite':>22}{other:>22}   pyrqlite is times as fast")
-        for case in options.cases:
-            print(_compare(systems, case, options.rounds), flush=True)
+        print(f"{server.name}: medians of {options.rounds} rounds of {options.seconds:g} s\n")
+        ratio = "pyrqlite" if options.before else "PostgreSQL"
+        theirs = "before" if options.before else f"{other}, two standbys"
+        titles = ["pyrqlite, three nodes", theirs, f"{ratio} is so many times as fast"]
+        print(_line(["", *titles, "Raft entries of each write"]), "|---" * 5 + "|", sep="\n")
+        details = [_compare(systems, name, options) for name in options.cases]
+        print("", *details, sep="\n")
         for name, system in systems.items():
             if not system.is_consistent():
                 sys.exit(f"{name}: the sums do not agree")
@@ -74,19 +77,41 @@ def _start_postgres(stack: ExitStack) -> tuple[str, str]:
     return f"PostgreSQL {major}.{minor}", url
 
 
-def _compare(systems: Mapping[str, System], case: str, rounds: int) -> str:
-    samples: dict[str, list[Sample]] = {name: [] for name in systems}
+def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespace) -> str:
+    """Print a row of the table, in Markdown. Return its bounds and conflicts."""
+    samples: dict[str, list[Sample]] = {each: [] for each in systems}
     for system in systems.values():
-        system.warm_up(case)
-    for number in range(rounds):
-        for name in sorted(systems, reverse=bool(number % 2)):
-            samples[name].append(systems[name].measure(case))
-    ours, theirs = samples.values()
-    ratio = times_faster([each.seconds for each in ours], [each.seconds for each in theirs])
-    return f"{case:14}{_cell(ours):>22}{_cell(theirs):>22}   {ratio}"
+        system.begin(name, options.seconds)
+    for number in range(options.rounds):
+        for each in sorted(systems, reverse=bool(number % 2)):
+            samples[each].append(systems[each].measure(name, options.seconds))
+    for system in systems.values():
+        system.end()
+    seconds = [[each.seconds for each in rounds] for rounds in samples.values()]
+    ratio = times_faster(*(seconds if options.before else seconds[::-1]))
+    row, (ours, theirs) = ROWS[name], map(_median, samples.values())
+    rates = [f"{_rounded(1 / each.seconds)} {row.unit}/s" for each in (ours, theirs)]
+    entries = _rounded(ours.entries) if ours.entries else ""
+    if options.before and entries:
+        entries += f", before {_rounded(theirs.entries)}"
+    print(
+        _line([row.title, *rates, f"{ratio.median:.{2 if options.before else 1}f}", entries]),
+        flush=True,
+    )
+    details = f"{row.title}: the ratio is between {ratio.low:.2f} and {ratio.high:.2f}"
+    if row.transaction:
+        details += f"; conflicts for each commit: {ours.conflicts:.2f} and {theirs.conflicts:.2f}"
+    return details
 
 
-def _cell(samples: Sequence[Sample]) -> str:
-    seconds, *counts = (median(each) for each in zip(*samples, strict=True) if None not in each)
-    listed = ", ".join(f"{count:.2f}" for count in counts)
-    return f"{1 / seconds:,.0f}" + (f" ({listed})" if counts else "")
+def _median(samples: Sequence[Sample]) -> Sample:
+    return Sample(*map(median, zip(*samples, strict=True)))
+
+
+def _rounded(number: float) -> str:
+    """Return a number with two digits: the third is noise."""
+    return f"{float(f'{number:.2g}'):,.10g}"
+
+
+def _line(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |"

@@ -2,80 +2,109 @@
 
 from __future__ import annotations
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from statistics import mean, median
+from random import Random
 from time import perf_counter
 from typing import NamedTuple
 
 from benchmarks import worker
-from benchmarks.cases import CASES, Session
+from benchmarks.cases import Session
 from benchmarks.postgres import workloads
-from benchmarks.postgres.clients import connect
+from benchmarks.postgres.clients import AsyncClient, Transactions, connect
+from benchmarks.postgres.rows import ROWS, TableRow
 from tests.support.plain_http import send_once
-
-# Each with its number of clients.
-TRANSACTIONS: dict[str, tuple[workloads.Workload, int]] = {
-    "tpcb_1": (workloads.tpcb, 1),
-    "tpcb_8": (workloads.tpcb, 8),
-    "order_entry_1": (workloads.order_entry, 1),
-    "order_entry_8": (workloads.order_entry, 8),
-}
-_SECONDS = 1.0  # for each of them, in each round
 
 
 class Sample(NamedTuple):
-    """What one transaction, statement or row has cost. Only transactions have the two counts."""
+    """What one transaction, statement or row has cost."""
 
     seconds: float
-    conflicts: float | None = None
-    entries: float | None = None  # of the Raft log
+    conflicts: float
+    entries: float  # of the Raft log
 
 
 class System:
-    """It has a process of its own, and its connections end with that."""
+    """It has a process of its own. Only the clients of one row are connected: PostgreSQL allows 100."""
 
     def __init__(self, url: str) -> None:
-        self._url = url
-        self.session = Session(partial(connect, url, autocommit=True))
-        self._clients = [connect(url, autocommit=False) for _ in range(workloads.SHOPS)]
-        worker.load(self.session)
-        workloads.load(self.session.client)
+        self._url, self._is_postgres = url, url.startswith("postgresql:")
+        self._session = Session(partial(connect, url, autocommit=True))
+        self._loop = asyncio.Runner()
+        self._clients: list[Transactions] = []
+        self._async_clients: list[AsyncClient] = []
+        self._inserts = 0
+        worker.load(self._session)
+        workloads.load(self._session.client, "BIGSERIAL" if self._is_postgres else "INTEGER")
 
-    def warm_up(self, name: str) -> None:
-        """Run a case without the clock. Raises AssertionError if its rows are wrong."""
-        if case := CASES.get(name):
-            if wrong := [*worker.check(self.session, case, case.operations)]:
+    def begin(self, name: str, seconds: float) -> None:
+        """Connect the clients of a row, and warm them up. Raises AssertionError if they get wrong rows."""
+        row = ROWS[name]
+        if row.case:
+            if wrong := [*worker.check(self._session, row.case, row.case.operations)]:
                 raise AssertionError(f"{name}: {', '.join(wrong)}")
-        else:
-            self.measure(name)
+            return
+        for _ in range(row.clients):
+            if row.has_tasks:
+                self._async_clients.append(self._loop.run(AsyncClient.connect(self._url)))
+            else:
+                self._clients.append(connect(self._url, autocommit=row.transaction is None))
+        self.measure(name, seconds)
 
-    def measure(self, name: str) -> Sample:
-        """Run a case for one round."""
-        if case := CASES.get(name):
-            turns = [worker.run(self.session, case, case.operations) for _ in range(case.turns)]
-            return Sample(median(turns) / case.operations)
-        workload, clients = TRANSACTIONS[name]
+    def end(self) -> None:
+        """Close the connections of the row."""
+        while self._clients:
+            self._clients.pop().close()
+        while self._async_clients:
+            self._loop.run(self._async_clients.pop().close())
 
-        def work(number: int) -> list[int]:
-            conflicts = []
-            while perf_counter() < start + _SECONDS:
-                conflicts.append(self._clients[number].commit(workload, number))
-            return conflicts
-
+    def measure(self, name: str, seconds: float) -> Sample:
+        """Run one round of a row. Each client ends with the first operation after so many seconds."""
+        row = ROWS[name]
+        if row.case:
+            count = row.case.operations
+            return Sample(worker.run(self._session, row.case, count) / count, 0, 0)
         first_entry, start = self._last_entry(), perf_counter()
-        with ThreadPoolExecutor(clients) as pool:
-            commits = [each for share in pool.map(work, range(clients)) for each in share]
-        seconds = (perf_counter() - start) / len(commits)
-        entries = (self._last_entry() - first_entry) / len(commits)
-        return Sample(seconds, mean(commits), entries or None)
+        if row.has_tasks:
+            shares = self._loop.run(self._run_tasks(row, start + seconds))
+        else:
+            with ThreadPoolExecutor(row.clients) as pool:
+                work = partial(self._run_thread, row, start + seconds)
+                shares = [*pool.map(work, range(row.clients))]
+        took = perf_counter() - start
+        count, conflicts = map(sum, zip(*shares, strict=True))
+        self._inserts += count if row.single is workloads.insert else 0
+        return Sample(took / count, conflicts / count, (self._last_entry() - first_entry) / count)
+
+    def _run_thread(self, row: TableRow, end: float, number: int) -> tuple[int, int]:
+        """Return the numbers of operations and of conflicts."""
+        client, dice, count, conflicts = self._clients[number], Random(), 0, 0
+        while not count or perf_counter() < end:
+            if row.transaction:
+                conflicts += client.commit(row.transaction, number)
+            elif row.single:
+                client.run(row.single, dice, number)
+            count += 1
+        return count, conflicts
+
+    async def _run_tasks(self, row: TableRow, end: float) -> list[tuple[int, int]]:
+        async def work(number: int) -> tuple[int, int]:
+            assert row.single is not None
+            client, dice, count = self._async_clients[number], Random(), 0
+            while not count or perf_counter() < end:
+                await client.run(row.single, dice, number)
+                count += 1
+            return count, 0
+
+        return await asyncio.gather(*map(work, range(row.clients)))
 
     def is_consistent(self) -> bool:
         """Return whether the sums in the tables agree."""
-        return workloads.is_consistent(self.session.client)
+        return workloads.is_consistent(self._session.client, self._inserts)
 
     def _last_entry(self) -> int:
-        if self._url.startswith("postgresql:"):
+        if self._is_postgres:
             return 0
         status = send_once(self._url, "GET", "/status").json
         return int(status["store"]["raft"]["last_log_index"])

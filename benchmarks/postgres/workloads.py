@@ -1,4 +1,4 @@
-"""Two kinds of transactions, in SQL that both systems understand."""
+"""Two kinds of transactions and two single statements, in SQL that both systems understand."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ from collections.abc import Callable
 from random import Random
 
 from benchmarks.clients import Client
+from benchmarks.data import Row
 
 # Runs the statements of one transaction, for the client with this number.
 Workload = Callable[[Client, Random, int], None]
+# Returns a statement and its values, for the client with this number.
+Single = Callable[[Random, int], tuple[str, Row]]
 
 BRANCHES, ACCOUNTS, SHOPS, PRODUCTS, LINES = 8, 20_000, 8, 500, 10
 _TABLES = """
@@ -23,6 +26,7 @@ bill (shop INTEGER, till INTEGER, id INTEGER, PRIMARY KEY (shop, till, id),\
  FOREIGN KEY (shop, till) REFERENCES till)
 line (shop INTEGER, till INTEGER, bill INTEGER, id INTEGER, product INTEGER, amount INTEGER, price INTEGER,\
  PRIMARY KEY (shop, till, bill, id), FOREIGN KEY (shop, till, bill) REFERENCES bill)
+event (id {serial} PRIMARY KEY, client INTEGER, body TEXT)
 """
 _EQUAL = [
     [
@@ -34,9 +38,9 @@ _EQUAL = [
 ]
 
 
-def load(client: Client) -> None:
-    """Make the tables and fill them."""
-    for table in _TABLES.strip().splitlines():
+def load(client: Client, serial: str) -> None:
+    """Make the tables and fill them. `serial` is the type of a key that the server makes."""
+    for table in _TABLES.format(serial=serial).strip().splitlines():
         client.execute(f"CREATE TABLE {table}")
     for table, count, cells in [
         ("branch", BRANCHES, "i, 0"),
@@ -52,11 +56,21 @@ def load(client: Client) -> None:
         client.execute(f"INSERT INTO {table} {numbers} SELECT {cells} FROM n")
 
 
-def is_consistent(client: Client) -> bool:
-    """Return whether the sums agree. After a lost update, or half a transaction, they do not."""
-    return all(
+def is_consistent(client: Client, inserts: int) -> bool:
+    """Return whether the sums agree, and each `insert` is there once. After a lost update they do not."""
+    return client.query("SELECT count(*) FROM event") == [(inserts,)] and all(
         len({client.query(f"SELECT {each}")[0][0] or 0 for each in group}) == 1 for group in _EQUAL
     )
+
+
+def insert(dice: Random, number: int) -> tuple[str, Row]:
+    """Return an INSERT of one row, whose key the server makes."""
+    return "INSERT INTO event (client, body) VALUES (?, ?)", (number, "something has happened")
+
+
+def point_read(dice: Random, number: int) -> tuple[str, Row]:
+    """Return a query for one row by its key."""
+    return "SELECT id, balance, filler FROM account WHERE id = ?", (dice.randrange(ACCOUNTS),)
 
 
 def tpcb(client: Client, dice: Random, number: int) -> None:

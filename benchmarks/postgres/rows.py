@@ -1,0 +1,39 @@
+"""The rows of the table: what the clients do, and how many there are."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from benchmarks.cases import CASES, Case
+from benchmarks.postgres.workloads import Single, Workload, insert, order_entry, point_read, tpcb
+
+
+class TableRow(NamedTuple):
+    """One of its last three fields is set. Each client has its own connection, and all are in one process."""
+
+    title: str
+    unit: str  # what is counted
+    clients: int = 1
+    has_tasks: bool = False  # the clients are tasks of one event loop, not threads
+    transaction: Workload | None = None
+    single: Single | None = None  # a statement in autocommit mode
+    case: Case | None = None  # one call for many rows
+
+
+ROWS = {
+    "point_read": TableRow("read a row by its key", "reads", single=point_read),
+    "point_read_64_tasks": TableRow(
+        "read a row by its key, 64 tasks", "reads", 64, has_tasks=True, single=point_read
+    ),
+    "scan": TableRow("read 20,000 rows at once", "rows", case=CASES["scan"]),
+    "insert": TableRow("insert a row", "inserts", single=insert),
+    "insert_32_threads": TableRow("insert a row, 32 threads", "inserts", 32, single=insert),
+    "insert_32_tasks": TableRow(
+        "insert a row, 32 tasks", "inserts", 32, has_tasks=True, single=insert
+    ),
+    "bulk_insert": TableRow("insert 10,000 rows at once", "rows", case=CASES["bulk_insert"]),
+    "tpcb_1": TableRow("TPC-B (5 statements)", "commits", transaction=tpcb),
+    "tpcb_8": TableRow("TPC-B, 8 threads", "commits", 8, transaction=tpcb),
+    "order_entry_1": TableRow("order entry (43 statements)", "commits", transaction=order_entry),
+    "order_entry_8": TableRow("order entry, 8 threads", "commits", 8, transaction=order_entry),
+}
