@@ -62,7 +62,9 @@ def test_all_nodes_are_replaced_in_turn(
         with clients.working():
             clients.wait(5)
             grown = add(spare, cluster)
-            assert look(connection) == {node.http_address for node in grown.nodes}
+            # A look does nothing while one of the clients is at it.
+            addresses = {node.http_address for node in grown.nodes}
+            wait_until(lambda: look(connection) == addresses, what="the new node is known")
             left = RqlitedCluster([node for node in grown.nodes if node is not leader])
             leader.send("POST", "/leader?wait")
             wait_until(lambda: grown.leader() is not leader, what="another leader")
