@@ -12,6 +12,7 @@ from pyrqlite._database.versions import CLOCK, TAKE_LOCK, time_in
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.packing.returning import PREAMBLE
 from pyrqlite._protocol import without_foreign_keys
+from pyrqlite._protocol.chains import until_error
 from pyrqlite._protocol.endpoints import REQUEST, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, item
 from pyrqlite._sql.pragma import is_pragma
@@ -67,7 +68,7 @@ def _dry_run(
     if has_own_begin:
         results = yield from _send_with_own_begin(session, request.items, endpoint, has_keys_off)
         if ends_at_error:
-            results = without_foreign_keys.until_error(results)
+            results = until_error(results)
     else:
         results = (yield from send_repeatable(session, request.items, endpoint)).results
     failed = results[-1].error if results else None

@@ -51,6 +51,10 @@ REFUSED = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"
 _INVALIDATE = (
     f"REPLACE INTO {IDEMPOTENCY_KEYS} SELECT ?1, ?3, ?2, NULL WHERE {_IS_OF_EPOCH} AND {_IS_UNUSED}"
 )
+# A group asks once what holds for all keys of a generation.
+_ASSERT_GENERATION = one_line(f"""
+    SELECT json_extract('{{}}', 'old key') WHERE ({_IS_OF_EPOCH} AND ?3 > {_LAST_EXPIRED}) IS NOT 1
+""")
 _READ_COUNTS = f"SELECT counts FROM {IDEMPOTENCY_KEYS} WHERE slot = ? AND sequence = ?"
 _FIRST_GENERATION = (
     f"INSERT INTO {GENERATION} SELECT ?, ?, 0 WHERE NOT EXISTS (SELECT 1 FROM {GENERATION})"
@@ -97,14 +101,23 @@ class IdempotencyKey:
         """
         return [_USE, self.slot, self.sequence, self.generation]
 
-    def store_counts(self, makes_rowid: bool) -> Item:
+    def use_in_group(self) -> tuple[Item, str]:
+        """Return `use` as two statements: one that keys of the same generation can share, and a shorter one."""
+        slot, sequence = self.slot, self.sequence
+        is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
+        row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), '[-1,null]'"
+        return [
+            _ASSERT_GENERATION,
+            0,
+            0,
+            self.generation,
+        ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
+
+    def store_counts(self, makes_rowid: bool) -> str:
         """Return the statement that stores the counts of the one before it."""
         # Of several rows the last rowid depends on the order in which a node has made them.
         rowid = "iif(changes() = 1, last_insert_rowid(), NULL)" if makes_rowid else "NULL"
-        return [
-            f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid}) WHERE slot = ?",
-            self.slot,
-        ]
+        return f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid}) WHERE slot = {self.slot}"
 
     def invalidate(self) -> list[Item]:
         """Return the statements that use up this key, and read its counts.

@@ -26,10 +26,11 @@ import json
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
-from pyrqlite._database import database_name, tickets, tracking, versions
+from pyrqlite._database import database_name, versions
 from pyrqlite._database.attempts import record_commit
 from pyrqlite._database.idempotency_keys import OTHER_EPOCH, REFUSED, IdempotencyKey, renewal
 from pyrqlite._database.session import (
@@ -39,7 +40,7 @@ from pyrqlite._database.session import (
     send_repeatable,
     send_statements,
 )
-from pyrqlite._plan.counts import set_rowid
+from pyrqlite._database.write_request import WriteRequest
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import (
     GENERATION,
@@ -51,7 +52,6 @@ from pyrqlite._plan.driver_tables import (
 )
 from pyrqlite._plan.regions import SCHEMA, Region
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
-from pyrqlite._protocol import without_foreign_keys
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
@@ -87,6 +87,7 @@ def send_write(
     resets_rowid: bool = False,
     expected: Fingerprint | None = None,
     turn: int | None = None,
+    joins: bool = False,
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
 
@@ -98,36 +99,33 @@ def send_write(
     several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
 
     `turn` is the ticket with which it passes the gate; then the notes must not check that. It ends the ticket.
+    If it `joins`, it may go in one request with other writes: see `may_join`.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
     the `expected` ones, LockedError if another client has locked the database.
     """
-    is_idempotent = session.options.exactly_once and not endpoint.is_queued
-    if not endpoint.is_queued:
-        endpoint = as_transaction(endpoint)
-    reset = set_rowid() if resets_rowid else []
-    # An error of `tickets.leave` is shown as that of the first item, which so must be one of the driver.
-    lead = _first_statements(expected, begins_with_write and turn is None)
-    schema = session.database.schema_cache.schema
-    if schema is not None and schema.tracked:
-        lead, notes = [*lead, tracking.BEGIN], [tracking.END, *notes]
-    kept: Sequence[Item] = ()
-    if turn is not None:
-        kept, notes = tickets.leave(turn), [tickets.release([turn]), *notes]
-    request = _WriteRequest(endpoint, [*lead, *reset], items, notes, timeout, makes_rowid, kept)
+    database, is_queued = session.database, endpoint.is_queued
+    schema, keys = database.schema_cache.schema, database.idempotency_keys
+    is_idempotent = session.options.exactly_once and not is_queued
     # Nobody sees an error of a queued write.
-    lacks_table = endpoint.is_queued and schema is not None and VERSIONS not in schema.tables
-    keys = session.database.idempotency_keys
+    lacks_table = is_queued and schema is not None and VERSIONS not in schema.tables
     has_created = lacks_table or (is_idempotent and keys.needs_renewal())
     if has_created:
-        is_renewal = is_idempotent and (
-            keys.generation > 0 or session.database.has_table(GENERATION)
-        )
+        is_renewal = is_idempotent and (keys.generation > 0 or database.has_table(GENERATION))
         yield from _create_write_tables(session, changes_schema=not is_renewal)
+    if is_queued:
+        yield from _record_name(session)
+    else:
+        endpoint = as_transaction(endpoint)
     while True:
+        key = keys.take() if is_idempotent else None
+        request = WriteRequest(
+            session, endpoint, timeout, key, items, notes,
+            begins_with_write, makes_rowid, resets_rowid, expected, turn, joins,
+        )  # fmt: skip
         try:
-            answer = yield from _send_once(session, request, is_idempotent)
+            answer = yield from _send_once(session, request)
         except _MissingTableError as missing:
             if has_created:
                 raise missing.error from None
@@ -138,7 +136,9 @@ def send_write(
             raise failed.error from None
         else:
             error = first_error(answer.results)
-            if error is not None and _may_be_applied_elsewhere(error):
+            if error is None:
+                record_commit()  # no retry helper may repeat it
+            elif _may_be_applied_elsewhere(error):
                 yield from _move_clock(session)
             return answer
 
@@ -154,91 +154,46 @@ def _record_name(session: Session) -> Flow[None]:
         recorded[name] = time.monotonic() + database_name.TRUSTED_SECONDS
 
 
-def _first_statements(expected: Fingerprint | None, begins_with_write: bool) -> list[Item]:
-    lock: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
-    return lock if expected is None else [*lock, versions.assert_schema(expected)]
-
-
-class _WriteRequest(NamedTuple):
-    """The statements of a write, between those of the driver, and how to send them."""
-
-    endpoint: Endpoint
-    lead: Sequence[Item]
-    items: Sequence[Item]
-    notes: Sequence[Item]
-    timeout: float | None
-    makes_rowid: bool
-    # They come first, and stay even if the write fails.
-    kept: Sequence[Item]
-
-
-def _send_once(session: Session, request: _WriteRequest, is_idempotent: bool) -> Flow[Answer]:
-    """Send a write, with an idempotency key if it `is_idempotent`, and note that its outcome is not known yet."""
-    endpoint, lead, items, notes, timeout, _, kept = request
-    if endpoint.is_queued:
-        yield from _record_name(session)
-    write = IdempotentWrite(session, timeout)
-    key = session.database.idempotency_keys.take() if is_idempotent else None
-    pending_writes.set((PendingWrite(key, timeout),))
+def _send_once(session: Session, request: WriteRequest) -> Flow[Answer]:
+    """Send a write, and note that its outcome is not known yet. With a key, find that out if an answer is lost."""
+    key = request.key
+    pending_writes.set((PendingWrite(key, request.timeout),))
+    sent_at, write = time.monotonic(), None
     try:
-        if key is not None:
-            answer = yield from write.send(request, key)
+        outcome: list[Result] | Error
+        try:
+            outcome = request.results_in((yield from request.send()))
+        except Error as error:
+            if key is None:
+                raise
+            outcome = error
+        if isinstance(outcome, Error) or (key is not None and outcome[-1].error is not None):
+            assert key is not None
+            write = IdempotentWrite(session, request.timeout)
+            answer = yield from write.settle(request, key, outcome, sent_at)
             if write.is_lost:
                 session.database.record_write(None)
-            return _recording_commit(answer)
-        sent = [*lead, *items, *notes]
-        answer = yield from _send_after_watermark(session, endpoint, sent, timeout, kept)
-        if endpoint.waits:
-            session.database.record_write(None)
-        if not endpoint.is_queued:
-            answer = _own_results(session, request, answer, len(lead))
-        return _recording_commit(answer)
+            return answer
+        if key is not None:
+            session.database.idempotency_keys.release(key, is_applied=True)
+        elif request.endpoint.is_queued:
+            if request.endpoint.waits:
+                session.database.record_write(None)
+            return Answer(outcome)
+        return _own_results(session, request, outcome)
     except OutcomeUnknownError:
         record_commit()
         session.database.record_write(None)  # the application will look whether it was applied
         raise
     except Interrupted as interrupted:
-        if not (interrupted.sent or write.is_lost):
-            pending_writes.set(())
-        else:
+        if interrupted.sent or (write is not None and write.is_lost):
             record_commit()
+        else:
+            pending_writes.set(())
         raise
     except (UnicodeEncodeError, NewerError, LockedError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
-
-
-def _recording_commit(answer: Answer) -> Answer:
-    """Return the answer to a write. If that was applied, no retry helper may repeat it."""
-    if first_error(answer.results) is None:
-        record_commit()
-    return answer
-
-
-def _send_after_watermark(
-    session: Session,
-    endpoint: Endpoint,
-    items: Sequence[Item],
-    timeout: float | None,
-    kept: Sequence[Item],
-) -> Flow[Answer]:
-    """Send a write after a look for a restore, and after `kept`. If these fail, the first item has the error."""
-    lead = [versions.raise_watermark(session.database.clock)]
-    if not endpoint.is_queued:
-        # The name stays even if the write fails, which it may do on some nodes only.
-        lead += [*database_name.record(session), *kept, *versions.KEEP_SO_FAR]
-    sent = [*lead, *items]
-    if endpoint.has_keys_off:
-        sent = without_foreign_keys.write_request(sent)
-        answer = yield from send_statements(session, EXECUTE, sent, timeout, RequestKind.WRITE)
-        answer = without_foreign_keys.write_answer(answer)
-    else:
-        answer = yield from send_statements(session, endpoint, sent, timeout, RequestKind.WRITE)
-    if session.options.name is not None:
-        database_name.raise_other_name(session, answer.results[: len(lead)])
-    if len(answer.results) > len(lead):
-        session.database.clock.watermark = int(lead[0][1])
-    return Answer(answer.results[len(lead) :] or answer.results[-1:])
 
 
 def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
@@ -294,14 +249,14 @@ class _NodeFailedError(Exception):
         self.error = error
 
 
-def _own_results(session: Session, request: _WriteRequest, answer: Answer, before: int) -> Answer:
-    """Return the answer to the statements of the caller, which follow `before` ones of the driver.
+def _own_results(session: Session, request: WriteRequest, results: list[Result]) -> Answer:
+    """Return the answer to the statements of the caller, from the results of all.
 
     Raises an error if a statement of the driver has failed, and with it the whole write.
     """
-    results, end = answer.results, before + len(request.items)
-    if first_error(results) is not None:
-        others = [*results[:before], *results[end:]]
+    start, stop = request.start, request.start + len(request.items)
+    if results[-1].error is not None:
+        others = [*results[:start], *results[stop:]]
         if any(versions.is_old_schema(result.error) for result in others):
             raise OldSchemaError
         if any(versions.is_conflict(result.error) for result in others):
@@ -318,7 +273,7 @@ def _own_results(session: Session, request: _WriteRequest, answer: Answer, befor
     if session.database.local is not None:  # then the last statement is versions.is_latest
         time = int(request.notes[-1][1])
         session.database.record_write(time if results[-1].rows_affected else None)
-    return Answer(results[before:end])
+    return Answer(results[start:stop])
 
 
 def checked_notes(
@@ -357,7 +312,7 @@ def _create_tables(
         items += [versions.begin(clock.next()), versions.raise_watermark(clock)]
     items += [*map(create, tables), *then]
     try:
-        answer = yield from IdempotentWrite(session, session.options.timeout).send_until_answered(
+        answer = yield from IdempotentWrite(session, session.options.timeout).send_statements(
             EXECUTE, items
         )
     except OutcomeUnknownError as error:
@@ -446,17 +401,21 @@ class IdempotentWrite:
         # The retries of the write and those of its invalidation both count from here.
         self._fault_began = time.monotonic() if is_lost else None
         self._attempts: list[Attempt] = []
+        self._retries: Retries | None = None
 
-    def send(self, request: _WriteRequest, key: IdempotencyKey) -> Flow[Answer]:
-        """Send a write with the key, and return the answer to its statements, from any attempt."""
-        items, notes = request.items, request.notes
-        lead = [key.use(), *request.lead]
-        if len(items) == 1:
-            notes = [key.store_counts(request.makes_rowid), *notes]
+    def settle(
+        self,
+        request: WriteRequest,
+        key: IdempotencyKey,
+        outcome: list[Result] | Error,
+        sent_at: float,
+    ) -> Flow[Answer]:
+        """Return the answer to a write from any attempt. The first has failed: it has this outcome."""
+        count = len(request.items)
         try:
-            answer = yield from self.send_until_answered(
-                request.endpoint, [*lead, *items, *notes], kept=request.kept
-            )
+            if isinstance(outcome, Error):
+                yield from self._pause_after(outcome, sent_at)
+                outcome = request.results_in((yield from self.send_until_answered(request.send)))
         except OutcomeUnknownError:
             raise
         except Error:
@@ -464,57 +423,57 @@ class IdempotentWrite:
             self._keys.release(key, is_applied=counts is not None)
             if counts is None:
                 raise
-            return counts.answer(len(items))
-        error = first_error(answer.results)
-        is_refused = error is not None and REFUSED in (answer.results[0].error or "")
-        if error is not None and (is_refused or self.is_lost):
+            return counts.answer(count)
+        has_failed, key_error = outcome[-1].error is not None, outcome[0].error or ""
+        is_refused = REFUSED in key_error
+        if has_failed and (is_refused or self.is_lost):
             self.is_lost = True
             counts = yield from self.invalidate(key)
             if counts is not None:
                 self._keys.release(key, is_applied=True)
-                return counts.answer(len(items))
+                return counts.answer(count)
             if is_refused:
                 raise self._unknown(OperationalError("the database was replaced meanwhile"))
-        self._keys.release(key, is_applied=error is None)
-        if error is not None and OTHER_EPOCH in (answer.results[0].error or ""):
+        self._keys.release(key, is_applied=not has_failed)
+        if OTHER_EPOCH in key_error:
             raise _MissingTableError(OperationalError("the database was replaced: write again"))
         try:
-            return _own_results(self._session, request, answer, len(lead))
+            return _own_results(self._session, request, outcome)
         except _MissingTableError as missing:
             if not self.is_lost:
                 raise
             # The keys are gone, and so is the only sign that the first attempt was applied.
             raise self._unknown(missing.error) from None
 
-    def send_until_answered(
-        self, endpoint: Endpoint, items: Sequence[Item], *, kept: Sequence[Item] | None = None
-    ) -> Flow[Answer]:
-        """Send a request that may be repeated without harm, until it is answered.
+    def send_statements(self, endpoint: Endpoint, items: Sequence[Item]) -> Flow[Answer]:
+        """Send statements that may be repeated without harm, until they are answered."""
+        send = partial(
+            send_statements, self._session, endpoint, items, self._timeout, RequestKind.WRITE
+        )
+        return self.send_until_answered(send)
 
-        With `kept` it is a write, which moves the clock. Once an answer was lost, every failure to get one leaves
-        the outcome unknown.
-        """
-        session, retries = self._session, None
+    def send_until_answered(self, send: Callable[[], Flow[Answer]]) -> Flow[Answer]:
+        """Repeat `send` until it is answered. Once an answer was lost, each failure leaves the outcome unknown."""
         while True:
             sent_at = time.monotonic()
-            if kept is not None:
-                attempt = _send_after_watermark(session, endpoint, items, self._timeout, kept)
-            else:
-                attempt = send_statements(
-                    session, endpoint, items, self._timeout, RequestKind.WRITE
-                )
             try:
-                return (yield from self._in_time(attempt))
+                return (yield from self._in_time(send()))
             except OperationalError as error:
-                if not self.is_lost and not isinstance(error, OutcomeUnknownError):
-                    raise
-                self.is_lost = True
-                if self._fault_began is None:
-                    self._fault_began = max(sent_at, time.monotonic() - _NOTICE_SECONDS)
-                self._attempts += error.attempts
-                retries = retries or Retries(session.cluster.once, self._fault_began)
-                retries.failed(self._unknown(error))
-            yield from retries.next()
+                failure = error
+            yield from self._pause_after(failure, sent_at)
+
+    def _pause_after(self, error: Error, sent_at: float) -> Flow[None]:
+        """Wait for the next attempt. Raises the error if none has to follow, or may."""
+        is_lost = self.is_lost or isinstance(error, OutcomeUnknownError)
+        if not (is_lost and isinstance(error, OperationalError)):
+            raise error
+        self.is_lost = True
+        if self._fault_began is None:
+            self._fault_began = max(sent_at, time.monotonic() - _NOTICE_SECONDS)
+        self._attempts += error.attempts
+        self._retries = self._retries or Retries(self._session.cluster.once, self._fault_began)
+        self._retries.failed(self._unknown(error))
+        yield from self._retries.next()
 
     def _in_time(self, attempt: Flow[Answer]) -> Flow[Answer]:
         """Return the attempt; after a fault, with the time that the default policy has left.
@@ -531,8 +490,9 @@ class IdempotentWrite:
 
         Returns the counts of the write if it was applied before, else None.
         """
+        self._retries = None  # it has attempts of its own
         try:
-            answer = yield from self.send_until_answered(REQUEST, key.invalidate())
+            answer = yield from self.send_statements(REQUEST, key.invalidate())
             for result in answer.results:
                 result.check()
         except OutcomeUnknownError:

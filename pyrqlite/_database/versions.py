@@ -10,6 +10,7 @@ And the times are those of the clients' clocks: if each write added one, a node 
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
@@ -26,7 +27,7 @@ from pyrqlite._plan.regions import (
     Region,
     partition_range,
 )
-from pyrqlite._protocol.messages import Item, Result, dumps, item
+from pyrqlite._protocol.messages import Item, Result, dumps, item, loads
 from pyrqlite._sql.layout import one_line
 
 # Two rows that are not parts of the database.
@@ -79,6 +80,13 @@ _NOTE = _note_template("?2")
 _NOTE_INSERTED = _note_template(
     f"json_insert(?2, '$[#]', ?4 || (last_insert_rowid() & {BUCKET_MASK}))"
 )
+_ASSERT_NOT_NEWER = one_line(f"""
+    SELECT json_extract('{{}}', 'newer') FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name = key WHERE n > value
+""")
+# The note of a write that has read nothing, if a group asserts the rest. It compiles in two thirds of the time.
+# The watermark before it makes sure that there is a clock.
+_SHORT_NOTE = f"REPLACE INTO {VERSIONS} SELECT column1, (SELECT max(?1, n + 1) FROM {VERSIONS} WHERE name = '')"
+_MOST_SHORT_REGIONS = 16
 _NEVER = 1 << 62  # no version is newer
 _BEGIN = one_line(f"""
     INSERT INTO {VERSIONS}
@@ -114,17 +122,28 @@ _DELETED_SINCE = one_line(f"""
 _WATERMARK = "watermark"
 # The triggers of tracked tables move the clock by one for each row, and not the watermark.
 _MOST_TRACKED_ROWS = 1_000_000
-_RAISE_WATERMARK = one_line(f"""
-    INSERT INTO {VERSIONS}
-    -- A SELECT from this table would need a temporary one. For a client that has seen nothing, nothing is new.
-    VALUES ('{_CLOCK_NAME}', ?1 * (?2 > 0)), ('{EVERYTHING}', ?1 * (?2 > 0)), ('{_WATERMARK}', ?1 + 2)
-    ON CONFLICT DO UPDATE
-    -- The watermark must not fall behind the clock, which one request may move twice.
-    SET n = max(n, ?1) + iif(name = '{_WATERMARK}', 2, 1)
-    WHERE name = '{_WATERMARK}'
-        -- After a restore everything gets a new version.
-        OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
-""")
+
+
+def _watermark_template(moves: str) -> str:
+    """Return the statement of `raise_watermark`, for a request that may move the clock by `moves`."""
+    return one_line(f"""
+        INSERT INTO {VERSIONS}
+        -- A SELECT from this table would need a temporary one. For a client that has seen nothing, nothing is new.
+        VALUES ('{_CLOCK_NAME}', ?1 * (?2 > 0)), ('{EVERYTHING}', ?1 * (?2 > 0)), ('{_WATERMARK}', ?1 + {moves})
+        ON CONFLICT DO UPDATE
+        -- The watermark must not fall behind the clock.
+        SET n = max(n, ?1) + iif(name = '{_WATERMARK}', {moves}, 1)
+        WHERE name = '{_WATERMARK}'
+            -- After a restore everything gets a new version.
+            OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
+    """)
+
+
+# One write may move the clock twice.
+_RAISE_WATERMARK = _watermark_template("2")
+_RAISE_WATERMARK_OF_GROUP = _watermark_template("?3")
+# The row with the token of the last group whose checks have passed.
+_GROUP = "group"
 # Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
 # lock from its start.
 KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")
@@ -223,6 +242,47 @@ def raise_watermark(clock: Clock) -> Item:
     return [_RAISE_WATERMARK, clock.next(), max(seen, clock.watermark)]
 
 
+def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
+    """Return `raise_watermark` for so many writes in one request, and their times.
+
+    With one time for all, a node that accepts a member which the leader refuses would give later times to the next.
+    """
+    _, now, seen = raise_watermark(clock)
+    first = max(int(now), clock.last_sent + 2)
+    times = range(first, first + 2 * count, 2)
+    clock.last_sent = times[-1]
+    return [_RAISE_WATERMARK_OF_GROUP, first, seen, 2 * count], times
+
+
+def note_in_group(note: Item, now: int) -> tuple[Item | None, list[Any]]:
+    """Return `check_and_record` with another time. No member changes the schema or the gate.
+
+    So if it asserts only these, it is two statements: one that members can share, and a shorter note.
+    """
+    text, _, write_set, seen, *prefix = note
+    regions = loads(write_set)
+    if len(regions) > _MOST_SHORT_REGIONS or loads(seen).keys() - (_CLOCK_NAME, SCHEMA, GATE):
+        return None, [text, now, write_set, seen, *prefix]
+    rows = "(?)," * (len(regions) + len(prefix) - 1)
+    last = f"(? || (last_insert_rowid() & {BUCKET_MASK}))" if prefix else "(?)"
+    return [_ASSERT_NOT_NEWER, seen], [
+        f"{_SHORT_NOTE} FROM (VALUES {rows}{last})",
+        now,
+        *regions,
+        *prefix,
+    ]
+
+
+def group_token() -> tuple[str, str]:
+    """Return a statement that stores a new token, and one that fails unless the first was committed."""
+    token = -int.from_bytes(os.urandom(7))  # it is never a newer time
+    found = f"SELECT 1 FROM {VERSIONS} WHERE name = '{_GROUP}' AND n = {token}"
+    return (
+        f"REPLACE INTO {VERSIONS} VALUES ('{_GROUP}', {token})",
+        f"SELECT json_extract('{{}}', 'no token') WHERE NOT EXISTS ({found})",
+    )
+
+
 def watermark_and_record(clock: Clock, written: Collection[Region]) -> list[Item]:
     """Return `raise_watermark` and the note of a write set, to be sent in this order. No lock refuses the note."""
     # The watermark must get the later time: behind the clock it would look like a restore.
@@ -280,7 +340,7 @@ def _json_array(regions: Sequence[str]) -> str:
 
 def _json_object(versions: Mapping[Region, int]) -> str:
     # orjson takes only plain texts as keys.
-    return dumps({str(region): version for region, version in versions.items()}).decode()
+    return dumps(dict(zip(map(str, versions), versions.values(), strict=True))).decode()
 
 
 def is_conflict(error: str | None) -> bool:

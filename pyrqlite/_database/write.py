@@ -32,6 +32,7 @@ from pyrqlite._database.send_write import (
     send_write,
 )
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
+from pyrqlite._database.write_request import may_join
 from pyrqlite._plan.access import (
     DEFINITION,
     UNKNOWN,
@@ -121,6 +122,7 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             resets_rowid=batch.makes_rowid and counts.is_ambiguous,
             begins_with_write=True,
             expected=None if options.queue else expected,
+            joins=options.freeze and not (options.queue or batch.returns_rows),
         )
         results = answer.results
         if batch.returns_rows and session.options.exactly_once:
@@ -204,11 +206,13 @@ def send_with_versions(
     expected: Fingerprint | None = None,
     waits: bool = True,
     unless: str | None = None,
+    joins: bool = False,
 ) -> Flow[Answer]:
     """Send writes in one request that also raises the versions of their write set, for open transactions to see.
 
     If it `waits`, it waits for a transaction that has locked the database. But if the query `unless` is true then,
-    it has nothing to do, and its answer has no results.
+    it has nothing to do, and its answer has no results. If it `joins`, each item is one INSERT, UPDATE or DELETE,
+    and they may go in a group.
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
@@ -247,6 +251,7 @@ def send_with_versions(
             makes_rowid=makes_rowid,
             resets_rowid=resets_rowid,
             turn=turn,
+            joins=joins and may_join(session, write_set),
         )
 
     with suppress(LockedError):

@@ -27,7 +27,7 @@ class Endpoint(NamedTuple):
     is_queued: bool = False
     # It answers a queued write only when that is applied.
     waits: bool = False
-    # The transaction runs with foreign keys off. This is no parameter: see `without_foreign_keys.py`.
+    # The transaction runs with foreign keys off. This is no parameter: see `chains.py`.
     has_keys_off: bool = False
 
 

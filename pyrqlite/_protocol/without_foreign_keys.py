@@ -1,8 +1,8 @@
-"""A transaction with foreign keys off, on a server that enforces them.
+"""How foreign keys are turned off for a transaction, on a server that enforces them.
 
 SQLite changes that setting only between transactions, and all clients write through one connection of each node. So
 the same entry of the Raft log has to turn it on again, also after an error. rqlite's own transactions end at an
-error. These requests have their own BEGIN instead, and the server tries every item of them.
+error. These requests have their own BEGIN instead (`chains.py`), and the server tries every item of them.
 """
 
 from __future__ import annotations
@@ -16,30 +16,25 @@ from pyrqlite.errors import InternalError
 
 # An item may have several statements, and ends at the first that fails.
 _FAILURE = "PRAGMA foreign_keys has failed"
-_FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
-_ASSERT_OFF = f"{_FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
+FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
+ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
 # It does nothing. rqlite runs all statements of an item only if the first is a write; and it compiles the first on
 # a connection for reads, where a PRAGMA would take effect. Its rewriter gives up at the empty statement.
 _AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
 # A node may replay the entry after a start without -fk. There this view notes that they have to stay off.
 _WERE_OFF = "_pyrqlite_keys_were_off"
-_OFF = (
-    f"{_AS_WRITE}; {_ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
+TURN_OFF = (
+    f"{_AS_WRITE}; {ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
     f"{_AS_WRITE}; PRAGMA foreign_keys = OFF",
 )
-_END = (
-    "ROLLBACK",
-    f"{_AS_WRITE}; {_FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
+# Each is an item of its own, after the end of the transaction: so no error before them keeps foreign keys off.
+TURN_BACK = (
+    f"{_AS_WRITE}; {FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
     f"DROP VIEW IF EXISTS {_WERE_OFF}",
 )
 # Items for before and after SQL that changes the setting itself. See `is_expected`.
-NOTE_SETTING = _OFF[0]
-RESTORE_SETTING = (_OFF[1], *_END[1:])
-# Each item needs a flag that the one before has set as its last step. So nothing runs after an error. The flag is a
-# setting that means nothing without foreign keys, and ends with the transaction. A savepoint cannot serve: FTS5
-# then writes its index, and the count of that replaces the count of the write.
-_OK, _NOT_OK = "PRAGMA defer_foreign_keys = ON", "PRAGMA defer_foreign_keys = OFF"
-_IF_OK = f"; {_FAIL} FROM pragma_defer_foreign_keys WHERE NOT defer_foreign_keys; {_NOT_OK}"
+NOTE_SETTING = TURN_OFF[0]
+RESTORE_SETTING = (TURN_OFF[1], *TURN_BACK)
 # A path without $ is an error, whose message has the path.
 _FAIL_FOR_ROW = (
     "SELECT json_extract('{}', "
@@ -66,29 +61,9 @@ def raise_violation(text: str) -> None:
         raise error from None
 
 
-def write_request(items: Sequence[Item]) -> list[Item]:
-    """Return the request that applies all statements or none. They return no rows."""
-    begin = f"; {_NOT_OK}; BEGIN IMMEDIATE; {_ASSERT_OFF}; {_OK}"
-    return [*_OFF, begin, *map(_chained, items), f"{_IF_OK}; COMMIT", *_END]
-
-
-def _chained(item: Item) -> Item:
-    if not isinstance(item, str):
-        return [_chained(item[0]), *item[1:]]
-    return f"{_IF_OK}; {item}\n; {_OK}"  # the statement may end with a comment
-
-
-def write_answer(answer: Answer) -> Answer:
-    """Return what one of rqlite's transactions would have answered in place of a `write_request`."""
-    begin, *results, commit = answer.results[len(_OFF) : -len(_END)]
-    if begin.error is not None:
-        return Answer([begin])
-    return Answer(until_error([*results[:-1], _first_failed(results[-1], commit)]))
-
-
 def dry_run_request(items: Sequence[Item]) -> list[Item]:
     """Return the request that runs statements and rolls them back. They may return rows."""
-    return [*_OFF, _ASSERT_OFF, *in_transaction(items), *_END]
+    return [*TURN_OFF, ASSERT_OFF, *in_transaction(items), "ROLLBACK", *TURN_BACK]
 
 
 def in_transaction(items: Sequence[Item]) -> list[Item]:
@@ -99,17 +74,7 @@ def in_transaction(items: Sequence[Item]) -> list[Item]:
 
 def dry_run_answer(answer: Answer) -> Answer:
     """Return the results of the statements of a `dry_run_request`, also of those after an error."""
-    is_off, *results = answer.results[len(_OFF) : -len(_END)]
+    is_off, *results = answer.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
     if is_off.error is not None:
         raise InternalError(f"the server has not turned foreign keys off: {is_off.error}")
     return Answer(results[1::2])
-
-
-def _first_failed(result: Result, later: Result) -> Result:
-    return later if result.error is None and later.error is not None else result
-
-
-def until_error(results: list[Result]) -> list[Result]:
-    """Return the results at which one of rqlite's transactions would have ended."""
-    ends = (count for count, each in enumerate(results, 1) if each.error is not None)
-    return results[: next(ends, None)]

@@ -20,6 +20,7 @@ from pyrqlite._database.send_write import (
     send_write,
 )
 from pyrqlite._database.session import Session
+from pyrqlite._database.write_request import may_join
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
@@ -175,6 +176,13 @@ class Commit:
             names |= {ROW_KEYS}
         return expected_definitions(self._log.schema.latest, names)
 
+    def _may_join(self) -> bool:
+        """Return whether the writes may go in a group. Not with a lock: others may be waiting for that."""
+        log = self._log
+        if self._lock.tickets or log.checks_keys or not may_join(self._session, log.write_set):
+            return False
+        return all(write.is_dml for write in log.writes)
+
     def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
         """Send the writes; if something that was read is newer, validate it and send them again.
 
@@ -203,6 +211,7 @@ class Commit:
                         resets_rowid=needs_reset(log.writes),
                         expected=self._expected_definitions(),
                         turn=turn,
+                        joins=self._may_join(),
                     )
                 )
             except LockedError:

@@ -17,8 +17,8 @@ from sqlalchemy.ext.asyncio import create_async_engine
 import pyrqlite
 from pyrqlite import events, sqlite3
 from pyrqlite._database import versions
+from pyrqlite._protocol.chains import KEYS_OFF
 from pyrqlite._protocol.messages import Result
-from pyrqlite._protocol.without_foreign_keys import write_request
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.servers import RunningServer
 
@@ -238,7 +238,7 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 def test_the_time_of_a_write_with_keys_off_is_known() -> None:
     # By this time a later read finds out whether its node has the write.
     note = versions.check_and_record(frozenset(), {}, 7, None)
-    items = write_request([note])
+    items = KEYS_OFF.items([[note]])
     done, failed = (Result(None, [], [], None, 0, error) for error in (None, "failed"))
     assert versions.written_time(items, [done] * len(items)) == 7
     assert versions.written_time(items, [failed] * (len(items) - 1) + [done]) == 0

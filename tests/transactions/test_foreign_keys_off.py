@@ -12,7 +12,7 @@ import requests
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
-from pyrqlite._protocol.without_foreign_keys import write_request
+from pyrqlite._protocol.chains import KEYS_OFF
 from rqlite_embedded import EmbeddedServer, Options
 
 FAMILY = """
@@ -191,7 +191,7 @@ def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
 def test_a_server_without_fk_keeps_them_off() -> None:
     """A node replays its log with the flags that it has now."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as node:
-        for item in write_request(["CREATE TABLE t (a)"]):
+        for item in KEYS_OFF.items([["CREATE TABLE t (a)"]]):
             for sql in str(item).split(";"):
                 if isinstance(answer(node, sql), str):
                     break
@@ -208,7 +208,9 @@ def test_the_embedded_server_turns_them_on_after_a_timeout() -> None:
     ):
         connection.executescript(FAMILY)
         requests.post(
-            f"{server.url}/db/execute?db_timeout=100ms", json=write_request([endless]), timeout=30
+            f"{server.url}/db/execute?db_timeout=100ms",
+            json=KEYS_OFF.items([[endless]]),
+            timeout=30,
         )
         with pytest.raises(IntegrityError):
             connection.execute("INSERT INTO child VALUES (99)")
