@@ -120,8 +120,8 @@ class TestSending:
         mark, write, count = sent.statements
         assert mark[0].startswith(f"REPLACE INTO {IDEMPOTENCY_KEYS}")
         assert write == WRITE
-        assert count[0].startswith(f"UPDATE {IDEMPOTENCY_KEYS}")
-        assert mark[1] == count[1]
+        assert count.startswith(f"UPDATE {IDEMPOTENCY_KEYS}")
+        assert count.endswith(f"slot = {mark[1]}")
         assert "&transaction" in sent.request.target
         assert sent.request.timeout == 3.0
         assert not sent.request.kind.repeatable
@@ -135,7 +135,7 @@ class TestSending:
     def test_rowid_is_stored_only_where_the_statement_makes_it(self, makes_rowid: bool) -> None:
         nodes = Nodes(applied(CHANGED))
         play(nodes, makes_rowid=makes_rowid)
-        assert ("last_insert_rowid" in nodes.sent[0].statements[2][0]) is makes_rowid
+        assert ("last_insert_rowid" in nodes.sent[0].statements[2]) is makes_rowid
 
     def test_each_write_has_an_id_of_its_own(self) -> None:
         nodes = Nodes(applied(CHANGED), applied(CHANGED))

@@ -1,0 +1,1 @@
+"""Requests of several threads or tasks that go as one."""

@@ -1,0 +1,141 @@
+"""Calls whose writes go as one group, in a known order."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._database import groups
+from pyrqlite._database.write_request import WriteRequest
+from tests.exactly_once.proxy import Message, Proxy
+from tests.support.plain_http import send_once
+from tests.support.servers import RunningServer
+from tests.support.worlds import World, loop
+
+SECONDS = 20.0
+Call = Callable[[], Any]
+
+
+class Gathering:
+    """Keeps writes waiting, as if a request were under way."""
+
+    def __init__(self, pool: ThreadPoolExecutor) -> None:
+        self._pool = pool
+        self._joined = threading.Semaphore(0)
+        self.held: dict[Any, groups.Lanes] = {}
+
+    def join(self, lanes: groups.Lanes, member: groups.Member) -> bool:
+        if not isinstance(member.request.part, WriteRequest):
+            return _JOIN(lanes, member)
+        if member.lane not in self.held:
+            self.held[member.lane] = lanes
+            lanes._lanes[member.lane] = groups._Lane(self)
+        try:
+            return _JOIN(lanes, member)
+        finally:
+            self._joined.release()
+
+    def add(self, call: Call) -> Future[Any]:
+        """Begin a call, and return when its write waits, or when it has ended."""
+        joined = self._joined = threading.Semaphore(0)
+        future = self._pool.submit(call)
+        future.add_done_callback(lambda _: joined.release())
+        assert joined.acquire(timeout=SECONDS)
+        return future
+
+
+_JOIN = groups.Lanes.join
+
+
+@contextmanager
+def gathering() -> Iterator[Gathering]:
+    """Return a block at whose end the writes that wait are sent. It ends when all calls have."""
+    with ThreadPoolExecutor(40) as pool, pytest.MonkeyPatch.context() as patch:
+        made = Gathering(pool)
+        patch.setattr(groups._Lane, "is_slow", lambda lane: False)
+        patch.setattr(groups.Lanes, "join", lambda *given: made.join(*given))
+        try:
+            yield made
+        finally:
+            patch.setattr(groups.Lanes, "join", _JOIN)
+            for key, lanes in made.held.items():
+                if lanes is groups._lanes:
+                    _pass_turn(lanes, key)
+                else:
+                    loop().call_soon_threadsafe(_pass_turn, lanes, key)
+            pool.shutdown()
+
+
+def _pass_turn(lanes: groups.Lanes, key: Any) -> None:
+    with lanes._lock:
+        lanes._pass_turn(key, lanes._lanes[key])
+
+
+def together(calls: Sequence[Call]) -> list[Any]:
+    """Run calls so that their writes are one group, in this order. Return their results or errors."""
+    with gathering() as group:
+        futures = [*map(group.add, calls)]
+    return [each.exception() or each.result() for each in futures]
+
+
+class Site:
+    """A database, and connections to it through a proxy."""
+
+    def __init__(self, url: str, world: World, stack: ExitStack) -> None:
+        self.url, self._world, self._stack = url, world, stack
+        self.proxy = stack.enter_context(Proxy(url))
+
+    def create(self, script: str) -> None:
+        """Make tables, and let the process learn all that a first write has to."""
+        connection = self.connect()
+        connection.executescript(f"{script}; CREATE TABLE warm (a)")
+        for _ in range(2):
+            connection.execute("INSERT INTO warm VALUES (1)")
+        self.proxy.seen.clear()
+
+    def connect(self, **options: Any) -> Connection:
+        options = {"autocommit": True, **options}
+        return self._stack.enter_context(closing(self._world.connect(self.proxy.url, **options)))
+
+    def write(self, sql: str, values: Sequence[Any] = (), **options: Any) -> Call:
+        """Return a call that runs a write on a new connection, and returns its count and rowid."""
+        connection = self.connect(**options)
+        return lambda: ((cursor := connection.execute(sql, values)).rowcount, cursor.lastrowid)
+
+    def rows(self, sql: str) -> list[Any]:
+        with closing(pyrqlite.connect(self.url, autocommit=True)) as connection:
+            return connection.execute(sql, level="strong").fetchall()
+
+    def post(self, body: bytes, target: str = "/db/execute?noparse") -> list[dict[str, Any]]:
+        """Do what another program does."""
+        headers = {"Content-Type": "application/json"}
+        results: list[dict[str, Any]] = send_once(self.url, "POST", target, body, headers).json[
+            "results"
+        ]
+        return results
+
+    @property
+    def writes(self) -> list[Message]:
+        return [each for each in self.proxy.seen if each.target.startswith("/db/execute")]
+
+    def has_open_transaction(self) -> bool:
+        return "error" not in self.post(b'["ROLLBACK"]')[0]
+
+
+@pytest.fixture
+def site(server: RunningServer, world: World) -> Iterator[Site]:
+    with ExitStack() as stack:
+        yield Site(server.url, world, stack)
+
+
+@pytest.fixture
+def enforcing_site(enforcing: str, world: World) -> Iterator[Site]:
+    with ExitStack() as stack:
+        yield Site(enforcing, world, stack)
