@@ -14,7 +14,7 @@ from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.row_keys import UnkeyedInsert
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow
 
 
@@ -34,7 +34,9 @@ class Batch:
 
     def outcome(self, results: Sequence[Result]) -> Outcome:
         """Return what the results of the items mean, or raise the error of the first that failed."""
-        count = sum([result.check().rows_affected for result in results])
+        count = 0
+        for result in results:
+            count += result.check().rows_affected
         if self.packed is not None:
             return returned(results[0], self.packed)
         if not self.counts_rows:
@@ -55,7 +57,7 @@ def make_batch(
     """
     completed = prepared.completed
     assert isinstance(completed, WritePlan)
-    if not prepared.is_single:
+    if len(prepared.rows) != 1:
         plan = completed.variant(prepared.frozen)
         items = (
             None
@@ -65,16 +67,14 @@ def make_batch(
         return Batch(
             items or _listed_items(session, _with_next_key(plan, unkeyed).statement, prepared.rows)
         )
-    plan = _with_next_key(completed.variant(prepared.statement), unkeyed)
+    plan = completed
+    if unkeyed is not None or prepared.statement is not plan.statement:
+        plan = _with_next_key(completed.variant(prepared.statement), unkeyed)
     statement = plan.statement
     if statement.has_returning and not (options.queue or session.is_pipelined):
         text, packed = yield from returning_text(session, plan)
         return Batch([item(text, prepared.values)], packed=packed)
-    return Batch(
-        [item(statement.text, prepared.values)],
-        counts_rows=statement.kind is StatementKind.WRITE,
-        makes_rowid=completed.makes_rowid,
-    )
+    return Batch([item(statement.text, prepared.values)], statement.is_dml, completed.makes_rowid)
 
 
 def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:

@@ -47,7 +47,7 @@ class Member:
 
     # Sends a request to the node; an event loop awaits the result.
     send: Callable[[Node, Request], Any]
-    wake: Callable[[], object]
+    wake: Callable[[], object] = bool
     # A carrier has taken it, so it may reach the node.
     is_taken = False
     # Its wait is over. Without an outcome it has to send its request itself.
@@ -78,9 +78,11 @@ class Member:
 
 def may_wait(request: Request) -> bool:
     """Return whether a request with a part is fit for a lane."""
-    has_time = request.timeout is None or request.timeout >= _SHORTEST_TIMEOUT
-    is_small = len(request.body or b"") <= _LARGEST_MEMBER
-    return has_time and is_small and request.is_cancelled is None
+    return (
+        (request.timeout is None or request.timeout >= _SHORTEST_TIMEOUT)
+        and len(request.body or b"") <= _LARGEST_MEMBER
+        and request.is_cancelled is None
+    )
 
 
 class Group:
@@ -268,14 +270,15 @@ def send_in_group(
     """Do what `send` does, perhaps in one request with other threads."""
     if _thread.is_in_lane or not may_wait(request) or sys.is_finalizing():
         return send(node, request)
-    member, bell = Member(node, request, send), threading.Lock()
-    bell.acquire()
-    member.wake = bell.release
+    member = Member(node, request, send)
     try:
         _thread.is_in_lane = True
         if _lanes.join(member):
             return send(node, request)
         try:
+            bell = threading.Lock()
+            bell.acquire()
+            member.wake = bell.release
             while (seconds := _lanes.seconds_to_wait(member)) is not None:
                 if bell.acquire(timeout=seconds):
                     break

@@ -157,15 +157,19 @@ class IdempotencyKeys:
 
     def take(self) -> IdempotencyKey:
         """Return a new key. If its outcome stays unknown, its slot is never used again."""
-        with self._lock:
-            generation = self.generation
-            last = self._free.pop() if self._free else None
-        if last is None or last.generation >> _COUNT_BITS != generation >> _COUNT_BITS:
+        generation = self.generation
+        try:
+            last = self._free.pop()
+        except IndexError:
+            last = None
+        if last is None or (last.generation ^ generation) >> _COUNT_BITS:
             last = IdempotencyKey(_random_bits(63), 0, generation)
         # With steps of one, two copies of a virtual machine would take each other's writes for their own.
-        sequence = last.sequence + 1 + _random_bits(24)
+        sequence = last.sequence + 1 + int.from_bytes(os.urandom(3))
         # A row must not expire before the earlier keys of its slot.
-        return IdempotencyKey(last.slot, sequence, max(last.generation, generation))
+        return IdempotencyKey(
+            last.slot, sequence, last.generation if last.generation > generation else generation
+        )
 
     def release(self, key: IdempotencyKey, *, is_applied: bool) -> None:
         """Record the outcome of a write, and free its slot."""

@@ -44,7 +44,8 @@ class LastWrites:
     def record(self, route: object) -> None:
         """Record that a write has ended just now."""
         with self._lock:
-            self._last = (route, perf_counter(), self.apart_from(route))
+            last_route, at, other_at = self._last
+            self._last = (route, perf_counter(), other_at if route == last_route else at)
 
     def apart_from(self, route: object) -> float:
         """Return the time of the last write that did not take this route."""
@@ -121,7 +122,13 @@ class OwnWrites:
             return
         with self._lock:
             _last_writes.record((self, server))
-            self.confirm(server, sent_at, clock)
+            known = self._confirmed
+            if sent_at < known.at:
+                server, sent_at = known.server, known.at
+            self._confirmed = Confirmation(
+                server, sent_at, clock if clock > known.clock else known.clock
+            )
+            self._checked_at = sent_at
 
     def confirm(self, server: Server, sent_at: float, clock: int) -> None:
         """Record that a server had applied the complete log when it answered a request."""

@@ -203,16 +203,17 @@ def with_next_key_in_text(plan: WritePlan) -> WritePlan:
 
 
 def avoid_reserved_keys(
-    session: Session, plan: WritePlan, rows: Rows, *, is_queued: bool
+    session: Session, plan: WritePlan, rows: Rows, keyed: KeyedRows
 ) -> Flow[KeyedRows]:
-    """Keep an INSERT outside of transactions from taking a reserved key."""
-    keyed = with_next_key(plan, rows)
+    """Return `keyed`, of `with_next_key`; or reserved keys, if SQLite might give one of those to a later row.
+
+    It is not for a queued write: nobody would learn that this has failed on a taken key.
+    """
     insert = keyed.unkeyed
     # The server finds the key of the first row, and the others follow it, unless that row is skipped.
     if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
         return keyed
-    # Nobody would learn that a queued write has failed on a taken key. Programs for `sqlite3` expect no gaps.
-    if is_queued or session.mode.like_sqlite3:
+    if session.mode.like_sqlite3:  # its programs expect no gaps
         return keyed
     first = yield from reserve_keys(session, insert.table, len(insert.numbers) * len(rows))
     return keyed if first is None else with_keys(plan, rows, first)

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -40,8 +40,7 @@ from pyrqlite._database.session import (
     send_repeatable,
     send_statements,
 )
-from pyrqlite._database.write_request import WriteRequest
-from pyrqlite._plan.definitions import Fingerprint
+from pyrqlite._database.write_request import WriteForm, WriteRequest
 from pyrqlite._plan.driver_tables import (
     GENERATION,
     IDEMPOTENCY_KEYS,
@@ -66,6 +65,8 @@ from pyrqlite.errors import (
 )
 
 T = TypeVar("T")
+# Of one attempt: the results of its statements, or what has ended it.
+_Outcome = list[Result] | Error | Interrupted | UnicodeEncodeError
 
 # To prepare a write again. SQLite does that as often if the schema keeps changing.
 MOST_PREPARATIONS = 50
@@ -73,6 +74,7 @@ MOST_PREPARATIONS = 50
 _NOTICE_SECONDS = 5.0
 # An attempt gets so long even if the time is over: a cluster that has just answered can tell the outcome.
 _LAST_ATTEMPT_SECONDS = 1.0
+_SEQUENCES = Region.whole_table("sqlite_sequence")
 
 
 def send_write(
@@ -81,66 +83,65 @@ def send_write(
     endpoint: Endpoint,
     timeout: float | None,
     notes: Sequence[Item],
-    *,
-    begins_with_write: bool = False,
-    makes_rowid: bool = False,
-    resets_rowid: bool = False,
-    expected: Fingerprint | None = None,
+    form: WriteForm,
     turn: int | None = None,
-    joins: bool = False,
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
 
-    `begins_with_write` says that the first statement is an INSERT, UPDATE or DELETE, which takes SQLite's write
-    lock. If not, a statement of the driver takes it first.
-
-    `makes_rowid` says that a single statement makes a rowid. If the answer was lost and the write was applied, the
-    results have no rows: only the counts of a single statement (the rowid only if it made one row), and -1 for
-    several statements. If it `resets_rowid`, results have NO_ROWID until a statement inserts a row.
+    If the answer was lost and the write was applied, the results have no rows: only the counts of a single
+    statement (the rowid only if it made one row), and -1 for several statements.
 
     `turn` is the ticket with which it passes the gate; then the notes must not check that. It ends the ticket.
-    If it `joins`, it may go in one request with other writes: see `may_join`.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
-    the `expected` ones, LockedError if another client has locked the database.
+    those of the form, LockedError if another client has locked the database.
     """
-    database, is_queued = session.database, endpoint.is_queued
-    schema, keys = database.schema_cache.schema, database.idempotency_keys
+    keys, is_queued = session.database.idempotency_keys, endpoint.is_queued
     is_idempotent = session.options.exactly_once and not is_queued
-    # Nobody sees an error of a queued write.
-    lacks_table = is_queued and schema is not None and VERSIONS not in schema.tables
-    has_created = lacks_table or (is_idempotent and keys.needs_renewal())
-    if has_created:
-        is_renewal = is_idempotent and (keys.generation > 0 or database.has_table(GENERATION))
-        yield from _create_write_tables(session, changes_schema=not is_renewal)
-    if is_queued:
-        yield from _record_name(session)
-    else:
+    has_created = False
+    if is_queued or (is_idempotent and keys.needs_renewal()):
+        has_created = yield from _prepare_tables(session, is_queued)
+    if not is_queued:
         endpoint = as_transaction(endpoint)
     while True:
         key = keys.take() if is_idempotent else None
-        request = WriteRequest(
-            session, endpoint, timeout, key, items, notes,
-            begins_with_write, makes_rowid, resets_rowid, expected, turn, joins,
-        )  # fmt: skip
+        request = WriteRequest(session, items, endpoint, timeout, notes, form, turn, key)
+        pending_writes.set((PendingWrite(key, timeout),))
+        sent_at = time.monotonic()
+        outcome: _Outcome
         try:
-            answer = yield from _send_once(session, request)
+            outcome = request.results_in((yield from request.send()))
+        except (Error, Interrupted, UnicodeEncodeError) as error:
+            outcome = error
+        else:
+            if not is_queued and outcome[-1].error is None:
+                if key is not None:
+                    keys.release(key, is_applied=True)
+                record_commit()  # no retry helper may repeat it
+                return _own_results(session, request, outcome)
+        try:
+            return (yield from _conclude(session, request, outcome, sent_at))
         except _MissingTableError as missing:
             if has_created:
                 raise missing.error from None
-            yield from _create_write_tables(session, with_queue=turn is not None)
-            has_created = True
-        except _NodeFailedError as failed:
-            yield from _move_clock(session)
-            raise failed.error from None
-        else:
-            error = first_error(answer.results)
-            if error is None:
-                record_commit()  # no retry helper may repeat it
-            elif _may_be_applied_elsewhere(error):
-                yield from _move_clock(session)
-            return answer
+        yield from _create_write_tables(session, with_queue=turn is not None)
+        has_created = True
+
+
+def _prepare_tables(session: Session, is_queued: bool) -> Flow[bool]:
+    """Renew the generation of keys, or make sure of what a queued write needs. Return whether tables were made."""
+    database = session.database
+    if not is_queued:
+        is_renewal = database.idempotency_keys.generation > 0 or database.has_table(GENERATION)
+        yield from _create_write_tables(session, changes_schema=not is_renewal)
+        return True
+    # Nobody sees an error of a queued write.
+    schema = database.schema_cache.schema
+    if lacks_table := schema is not None and VERSIONS not in schema.tables:
+        yield from _create_write_tables(session)
+    yield from _record_name(session)
+    return lacks_table
 
 
 def _record_name(session: Session) -> Flow[None]:
@@ -154,39 +155,47 @@ def _record_name(session: Session) -> Flow[None]:
         recorded[name] = time.monotonic() + database_name.TRUSTED_SECONDS
 
 
-def _send_once(session: Session, request: WriteRequest) -> Flow[Answer]:
-    """Send a write, and note that its outcome is not known yet. With a key, find that out if an answer is lost."""
-    key = request.key
-    pending_writes.set((PendingWrite(key, request.timeout),))
-    sent_at, write = time.monotonic(), None
+def _conclude(
+    session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
+) -> Flow[Answer]:
+    """Return the answer to a write whose first attempt has not shown that it is applied."""
     try:
-        outcome: list[Result] | Error
-        try:
-            outcome = request.results_in((yield from request.send()))
-        except Error as error:
-            if key is None:
-                raise
-            outcome = error
-        if isinstance(outcome, Error) or (key is not None and outcome[-1].error is not None):
-            assert key is not None
-            write = IdempotentWrite(session, request.timeout)
-            answer = yield from write.settle(request, key, outcome, sent_at)
+        answer = yield from _final_answer(session, request, outcome, sent_at)
+    except _NodeFailedError as failed:
+        yield from _move_clock(session)
+        raise failed.error from None
+    error = first_error(answer.results)
+    if error is None:
+        record_commit()
+    elif _may_be_applied_elsewhere(error):
+        yield from _move_clock(session)
+    return answer
+
+
+def _final_answer(
+    session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
+) -> Flow[Answer]:
+    """Return or raise the outcome of an attempt; with a key, that of the last one. Record what stays unknown."""
+    write = IdempotentWrite(session, request.timeout)
+    try:
+        if request.key is not None and isinstance(outcome, list | Error):
+            answer = yield from write.settle(request, request.key, outcome, sent_at)
             if write.is_lost:
                 session.database.record_write(None)
             return answer
-        if key is not None:
-            session.database.idempotency_keys.release(key, is_applied=True)
-        elif request.endpoint.is_queued:
-            if request.endpoint.waits:
-                session.database.record_write(None)
-            return Answer(outcome)
-        return _own_results(session, request, outcome)
+        if isinstance(outcome, BaseException):
+            raise outcome
+        if not request.endpoint.is_queued:
+            return _own_results(session, request, outcome)
+        if request.endpoint.waits:
+            session.database.record_write(None)
+        return Answer(outcome)
     except OutcomeUnknownError:
         record_commit()
         session.database.record_write(None)  # the application will look whether it was applied
         raise
     except Interrupted as interrupted:
-        if interrupted.sent or (write is not None and write.is_lost):
+        if interrupted.sent or write.is_lost:
             record_commit()
         else:
             pending_writes.set(())
@@ -277,24 +286,17 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
 
 
 def checked_notes(
-    session: Session,
-    writes: frozenset[Region],
-    asserted: Mapping[Region, int],
-    inserted: str | None = None,
-    *,
-    waits: bool = True,
+    session: Session, writes: frozenset[Region], assertion: str, inserted: str | None = None
 ) -> list[Item]:
-    """Return the statements that record a write. They fail if a name in `asserted` has a newer time.
-
-    If the write `waits`, they also fail while the gate is closed.
-    """
-    if Region.whole_table("sqlite_sequence") in writes:
-        session.database.row_keys.clear()  # keys may begin anew
-    now = session.database.clock.last_sent = session.database.clock.next()
-    notes = [versions.check_and_record(writes, asserted, now, inserted, waits=waits)]
-    if SCHEMA in writes and session.database.has_table(ROW_KEYS):
+    """Return the statements that record a write. They fail unless the `versions.assertion` holds."""
+    database = session.database
+    if _SEQUENCES in writes:
+        database.row_keys.clear()  # keys may begin anew
+    now = database.clock.last_sent = database.clock.next()
+    notes = [versions.note(writes, assertion, now, inserted)]
+    if SCHEMA in writes and database.has_table(ROW_KEYS):
         notes.append(FORGET_ROW_KEYS)
-    if session.database.local is not None:
+    if database.local is not None:
         notes.append(versions.is_latest(now))
     return notes
 

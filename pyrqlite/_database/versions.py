@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 from pyrqlite._forks import with_lock
@@ -25,6 +26,7 @@ from pyrqlite._plan.regions import (
     SCHEMA,
     Partition,
     Region,
+    key_prefix,
     partition_range,
 )
 from pyrqlite._protocol.messages import Item, Result, dumps, item, loads
@@ -146,7 +148,7 @@ _RAISE_WATERMARK_OF_GROUP = _watermark_template("?3")
 _GROUP = "group"
 # Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
 # lock from its start.
-KEEP_SO_FAR = ("COMMIT", "BEGIN IMMEDIATE")
+KEEP_SO_FAR = "COMMIT; BEGIN IMMEDIATE"
 FAIL_AS_LOCKED = f"json_extract('{{}}', '{_ERROR_TAG}{GATE}')"
 
 
@@ -179,7 +181,8 @@ class Clock:
 
     def next(self) -> int:
         """Return the time for a write, in microseconds: later than all that this process knows."""
-        return max(self.latest + 1, time.time_ns() // 1000)
+        now = time.time_ns() // 1000
+        return now if now > self.latest else self.latest + 1
 
 
 def check_and_record(
@@ -196,19 +199,38 @@ def check_and_record(
     with a new row whose key SQLite makes: the statement also notes this key, so it has to follow the INSERT. If it
     `waits`, it fails while the gate is closed.
     """
-    write_set = _json_array([_CLOCK_NAME, *written])
+    return note(written, assertion(asserted, waits=waits), now, inserted)
+
+
+def assertion(asserted: Mapping[Region, int], *, waits: bool) -> str:
+    """Return what `check_and_record` asserts, as JSON."""
     # The statement needs the clock for the new version. It is a conflict only if it was asserted.
     seen = {_CLOCK_NAME: _NEVER, **asserted}
     if waits:
         seen[GATE] = 0
+    return _json_object(seen)
+
+
+@lru_cache(16)
+def schema_assertion(time: int | None, waits: bool) -> str:
+    """Return the `assertion` of a write that rests only on the schema of this time, or on none."""
+    return assertion({} if time is None else {SCHEMA: time}, waits=waits)
+
+
+def note(written: Collection[Region], seen: str, now: int, inserted: str | None) -> Item:
+    """Return `check_and_record` for a finished `assertion`."""
+    write_set = dumps([_CLOCK_NAME, *written]).decode()
     if inserted is None:
-        return [_NOTE, now, write_set, _json_object(seen)]
-    return [_NOTE_INSERTED, now, write_set, _json_object(seen), Partition.by_key(inserted).prefix]
+        return [_NOTE, now, write_set, seen]
+    return [_NOTE_INSERTED, now, write_set, seen, key_prefix(inserted)]
 
 
 def written_time(items: Sequence[Item], results: Sequence[Result]) -> int:
     """Return the time to which a transaction has moved the clock at least; 0 if it has not."""
     if results and results[-1].error is None:
+        last = items[-1]
+        if last[0] is _NOTE or last[0] is _NOTE_INSERTED:  # the usual case
+            return int(last[1])
         for statement, result in zip(reversed(items), reversed(results), strict=False):
             # With foreign keys off, it stands between other statements, and a request goes on after an error.
             if _NOTE in statement[0] or _NOTE_INSERTED in statement[0]:
@@ -239,7 +261,7 @@ def raise_watermark(clock: Clock) -> Item:
     refused a write would look like one that was restored, and drop the next commit.
     """
     seen = clock.latest - (_MOST_TRACKED_ROWS if clock.has_tracking else 0)
-    return [_RAISE_WATERMARK, clock.next(), max(seen, clock.watermark)]
+    return [_RAISE_WATERMARK, clock.next(), seen if seen > clock.watermark else clock.watermark]
 
 
 def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
@@ -254,12 +276,12 @@ def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
     return [_RAISE_WATERMARK_OF_GROUP, first, seen, 2 * count], times
 
 
-def note_in_group(note: Item, now: int) -> tuple[Item | None, list[Any]]:
+def note_in_group(statement: Item, now: int) -> tuple[Item | None, list[Any]]:
     """Return `check_and_record` with another time. No member changes the schema or the gate.
 
     So if it asserts only these, it is two statements: one that members can share, and a shorter note.
     """
-    text, _, write_set, seen, *prefix = note
+    text, _, write_set, seen, *prefix = statement
     regions = loads(write_set)
     if len(regions) > _MOST_SHORT_REGIONS or loads(seen).keys() - (_CLOCK_NAME, SCHEMA, GATE):
         return None, [text, now, write_set, seen, *prefix]
@@ -286,8 +308,8 @@ def group_token() -> tuple[str, str]:
 def watermark_and_record(clock: Clock, written: Collection[Region]) -> list[Item]:
     """Return `raise_watermark` and the note of a write set, to be sent in this order. No lock refuses the note."""
     # The watermark must get the later time: behind the clock it would look like a restore.
-    note = check_and_record(written, {}, clock.next(), waits=False)
-    return [raise_watermark(clock), note]
+    record = check_and_record(written, {}, clock.next(), waits=False)
+    return [raise_watermark(clock), record]
 
 
 def begin(now: int) -> Item:

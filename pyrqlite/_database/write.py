@@ -14,6 +14,7 @@ from pyrqlite._database.reservations import (
     KeyTakenError,
     avoid_reserved_keys,
     check_key_taken,
+    with_next_key,
 )
 from pyrqlite._database.schema import (
     current_schema,
@@ -32,7 +33,7 @@ from pyrqlite._database.send_write import (
     send_write,
 )
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
-from pyrqlite._database.write_request import may_join
+from pyrqlite._database.write_request import WriteForm, may_join
 from pyrqlite._plan.access import (
     DEFINITION,
     UNKNOWN,
@@ -72,8 +73,10 @@ def write(
     database, is_schema_new = session.database, False
     for _ in range(MOST_PREPARATIONS):
         try:
-            plan = WritePlan.of(statement, (yield from current_schema(session)))
-            if session.state.foreign_keys is False and may_use_keys([statement], plan.schema):
+            cache = database.schema_cache
+            schema = cache.schema if cache.is_fresh() else (yield from current_schema(session))
+            plan = WritePlan.of(statement, schema)
+            if session.state.foreign_keys is False and may_use_keys([statement], schema):
                 if statement.has_returning and not options.queue:
                     raise KeysOffError
                 options = options.replace(has_keys_off=True)
@@ -98,36 +101,31 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     """Apply a write as the cached schema demands."""
     if session.state.settings:  # this may be a newer schema than the one that was checked
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
-    # Once the table of reserved keys exists, inserts have to avoid those.
-    expected = expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
+    is_queued = options.queue
     # Nobody would hear that the assertion of a queued write has failed.
-    if options.queue and (yield from has_changed(session, expected)):
+    if is_queued and (yield from has_changed(session, _expected(plan))):
         raise OldSchemaError
-    keyed = yield from avoid_reserved_keys(session, plan, rows, is_queued=bool(options.queue))
+    keyed = with_next_key(plan, rows)
+    if keyed.unkeyed is not None and not is_queued:
+        keyed = yield from avoid_reserved_keys(session, plan, rows, keyed)
     prepared = prepare(session, keyed.plan, keyed.rows, options)
     access = prepared.completed.access_for(prepared.given)
     batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
-    counts = plan.counts
-    batch.makes_rowid = counts.may_insert and not (options.queue or batch.returns_rows)
-    endpoint = EXECUTE_RETURNING if batch.returns_rows else EXECUTE
+    counts, returns_rows = plan.counts, batch.packed is not None
+    if is_queued or returns_rows:
+        form = WriteForm(plan.schema, None if is_queued else _expected(plan))
+    else:
+        form = plan.form or _finish_form(plan)
+    batch.makes_rowid = form.makes_rowid
+    endpoint = EXECUTE_RETURNING if returns_rows else EXECUTE
     try:
         answer = yield from send_with_versions(
-            session,
-            batch.items,
-            options,
-            access,
-            plan.schema,
-            endpoint,
-            makes_rowid=batch.makes_rowid,
-            resets_rowid=batch.makes_rowid and counts.is_ambiguous,
-            begins_with_write=True,
-            expected=None if options.queue else expected,
-            joins=options.freeze and not (options.queue or batch.returns_rows),
+            session, batch.items, options, access, plan.schema, form, endpoint
         )
         results = answer.results
-        if batch.returns_rows and session.options.exactly_once:
+        if returns_rows and session.options.exactly_once:
             _check_rows_arrived(results[0].check())
-        outcome = Outcome() if options.queue else batch.outcome(results)
+        outcome = Outcome() if is_queued else batch.outcome(results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
         raise
@@ -139,6 +137,24 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     else:
         outcome.infer_rowid(counts)
     return outcome
+
+
+def _expected(plan: WritePlan) -> Fingerprint | None:
+    # Once the table of reserved keys exists, inserts have to avoid those.
+    return expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
+
+
+def _finish_form(plan: WritePlan) -> WriteForm:
+    """Return the form of a write that is answered by its counts, and keep it in its plan."""
+    counts = plan.counts
+    plan.form = form = WriteForm(
+        plan.schema,
+        _expected(plan),
+        makes_rowid=counts.may_insert,
+        resets_rowid=counts.may_insert and counts.is_ambiguous,
+        joins=may_join(plan.schema, plan.access.wide.write_set),
+    )
+    return form
 
 
 def _check_rows_arrived(result: Result) -> None:
@@ -161,14 +177,9 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
         yield from lock.release_after(_vacuum(session, lock, statement.text))
         return Outcome()
     items = [item(statement.text, prepared.values)]
+    form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
     answer = yield from send_with_versions(
-        session,
-        items,
-        options,
-        DEFINITION,
-        None,
-        begins_with_write=False,
-        unless=no_effect_query(statement),
+        session, items, options, DEFINITION, None, form, unless=no_effect_query(statement)
     )
     check_all(answer.results)
     if statement.kind is StatementKind.DEFINITION:
@@ -198,70 +209,69 @@ def send_with_versions(
     options: CallOptions,
     access: Access,
     schema: Schema | None,
+    form: WriteForm,
     endpoint: Endpoint = EXECUTE,
-    *,
-    begins_with_write: bool,
-    makes_rowid: bool = False,
-    resets_rowid: bool = False,
-    expected: Fingerprint | None = None,
     waits: bool = True,
     unless: str | None = None,
-    joins: bool = False,
 ) -> Flow[Answer]:
     """Send writes in one request that also raises the versions of their write set, for open transactions to see.
 
     If it `waits`, it waits for a transaction that has locked the database. But if the query `unless` is true then,
-    it has nothing to do, and its answer has no results. If it `joins`, each item is one INSERT, UPDATE or DELETE,
-    and they may go in a group.
+    it has nothing to do, and its answer has no results.
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
-    if options.has_keys_off:
-        if options.queue or not options.freeze:
-            raise NotSupportedError(
-                "foreign keys cannot be off for a write with `queue` or without `freeze`: "
-                "execute PRAGMA foreign_keys = ON"
-            )
-        endpoint = endpoint._replace(has_keys_off=True)
-    if not options.freeze:
-        endpoint = endpoint._replace(is_rewritten=True)
+    if options.has_keys_off or options.queue or not options.freeze:
+        endpoint = _with_options(endpoint, options)
+    time, timeout = session.database.schema_cache.time_of(schema), options.timeout
     if options.queue:
-        endpoint = endpoint._replace(is_queued=True, waits=bool(options.wait))
-    time = session.database.schema_cache.time_of(schema)
-    relies_on_schema = schema is not None and SCHEMA not in access.write_set
-    asserted = {SCHEMA: time} if relies_on_schema and not options.queue else {}
+        notes = _queued_notes(session, access, time)
+        return (yield from send_write(session, items, endpoint, timeout, notes, form))
     write_set, inserted = access.write_set, access.inserted
-    if options.queue and inserted is not None:
-        # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
-        write_set, inserted = write_set | {Region.unspecified_rows(inserted)}, None
-
-    def send(turn: int | None) -> Flow[Answer]:
-        checks_gate = waits and turn is None and not options.queue
-        notes = checked_notes(session, write_set, asserted, inserted, waits=checks_gate)
-        if options.queue:  # it is applied even if its notes fail
-            notes.append(versions.raise_all_if_newer(time))
-        return send_write(
-            session,
-            items,
-            endpoint,
-            options.timeout,
-            notes,
-            begins_with_write=begins_with_write,
-            expected=expected,
-            makes_rowid=makes_rowid,
-            resets_rowid=resets_rowid,
-            turn=turn,
-            joins=joins and may_join(session, write_set),
+    relied = None if schema is None or SCHEMA in write_set else time
+    try:
+        notes = checked_notes(
+            session, write_set, versions.schema_assertion(relied, waits), inserted
         )
-
-    with suppress(LockedError):
-        return (yield from send(None))
+        return (yield from send_write(session, items, endpoint, timeout, notes, form))
+    except LockedError:
+        pass  # it has to take a ticket
     if unless is not None:
         answer = yield from send_query(session, [unless], "strong")
         if answer.results[0].check().values[0][0]:
             return Answer([])
+
+    def send(turn: int | None) -> Flow[Answer]:
+        assertion = versions.schema_assertion(relied, waits and turn is None)
+        notes = checked_notes(session, write_set, assertion, inserted)
+        return send_write(session, items, endpoint, timeout, notes, form, turn)
+
     lock = Lock(session)
     return (yield from lock.release_after(_send_in_turn(lock, send)))
+
+
+def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
+    if options.has_keys_off and (options.queue or not options.freeze):
+        raise NotSupportedError(
+            "foreign keys cannot be off for a write with `queue` or without `freeze`: "
+            "execute PRAGMA foreign_keys = ON"
+        )
+    return endpoint._replace(
+        has_keys_off=options.has_keys_off,
+        is_rewritten=not options.freeze,
+        is_queued=bool(options.queue),
+        waits=bool(options.queue and options.wait),
+    )
+
+
+def _queued_notes(session: Session, access: Access, schema_time: int) -> list[Item]:
+    """Return the notes of a queued write. They assert nothing, since it is applied even if they fail."""
+    write_set = access.write_set
+    if access.inserted is not None:
+        # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
+        write_set |= {Region.unspecified_rows(access.inserted)}
+    notes = checked_notes(session, write_set, versions.schema_assertion(None, False))
+    return [*notes, versions.raise_all_if_newer(schema_time)]
 
 
 def _send_in_turn(lock: Lock, send: Callable[[int | None], Flow[Answer]]) -> Flow[Answer]:
@@ -285,8 +295,7 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
 
 
 def _write_new_version(session: Session, timeout: float | None) -> Flow[None]:
-    notes = checked_notes(session, DEFINITION.write_set, {}, waits=False)
-    answer = yield from send_write(
-        session, [database_name.FORGET], EXECUTE, timeout, notes, begins_with_write=True
-    )
+    notes = checked_notes(session, DEFINITION.write_set, versions.schema_assertion(None, False))
+    form = WriteForm(session.database.schema_cache.schema)
+    answer = yield from send_write(session, [database_name.FORGET], EXECUTE, timeout, notes, form)
     check_all(answer.results)

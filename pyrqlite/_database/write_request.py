@@ -13,6 +13,7 @@ member runs, and each goes alone to get its own error.
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -26,21 +27,16 @@ from pyrqlite._protocol.chains import KEYS_OFF, PLAIN, Chain
 from pyrqlite._protocol.endpoints import EXECUTE, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transport.io import Flow, Request, RequestKind, Response, Split
+from pyrqlite._transport.io import Flow, Part, Request, RequestKind, Response, Split
 
 _WRITE = RequestKind.WRITE
 # A server or a proxy has refused the body. That may be the fault of one member, or of the size of all.
 _REFUSED_BODY = (400, 413)
 
 
-def may_join(session: Session, writes: frozenset[Region]) -> bool:
+def may_join(schema: Schema | None, writes: frozenset[Region]) -> bool:
     """Return whether INSERT, UPDATE and DELETE statements with this write set may be a member of a group."""
-    database = session.database
-    schema = database.schema_cache.schema
-    # A server in this process has no log, and lets writes share a commit by itself.
-    if schema is None or database.own_writes is None:
-        return False
-    return writes.isdisjoint(schema.keep(_written_alone, schema))
+    return schema is not None and writes.isdisjoint(schema.keep(_written_alone, schema))
 
 
 def _written_alone(schema: Schema) -> frozenset[Region]:
@@ -49,67 +45,88 @@ def _written_alone(schema: Schema) -> frozenset[Region]:
     return frozenset({EVERYTHING, SCHEMA, *map(Region.whole_table, virtual)})
 
 
-class WriteRequest:
-    """The statements of a write between those of the driver. `send_write` explains the arguments."""
+class WriteForm:
+    """The statements of the driver around a write that do not depend on its values. A plan keeps its form.
 
-    __slots__ = (
-        "_check", "_closing", "_head", "_kept", "_opening", "endpoint", "items", "key", "kind", "notes", "session",
-        "start", "timeout",
-    )  # fmt: skip
+    The write fails unless the definitions are the `expected` ones.
+
+    `begins_with_write` says that the first statement is an INSERT, UPDATE or DELETE, which takes SQLite's write
+    lock. If not, a statement of the driver takes it first.
+
+    `makes_rowid` says that a single statement makes a rowid. If it `resets_rowid`, results have NO_ROWID until a
+    statement inserts a row. If it `joins`, it may go in one request with other writes: see `may_join`.
+    """
+
+    __slots__ = ("check", "closing", "joins", "makes_rowid", "opening")
 
     def __init__(
         self,
-        session: Session,
-        endpoint: Endpoint,
-        timeout: float | None,
-        key: IdempotencyKey | None,
-        items: Sequence[Item],
-        notes: Sequence[Item],
-        begins_with_write: bool,
-        makes_rowid: bool,
-        resets_rowid: bool,
-        expected: Fingerprint | None,
-        turn: int | None,
-        joins: bool,
+        schema: Schema | None,
+        expected: Fingerprint | None = None,
+        *,
+        begins_with_write: bool = True,
+        makes_rowid: bool = False,
+        resets_rowid: bool = False,
+        joins: bool = False,
     ) -> None:
-        self.session, self.endpoint, self.timeout = session, endpoint, timeout
-        self.key, self.items, self.notes = key, items, notes
-        self._check = None if expected is None else versions.assert_schema(expected)
-        # They come first, and stay even if the write fails.
-        self._kept: Sequence[Item] = ()
-        # The other statements before and after those of the caller. Without a `turn` they have no values.
-        self._opening = opening = set_rowid() if resets_rowid else []
-        self._closing = closing = list[Item]()
-        if key is not None and len(items) == 1:
-            closing.append(key.store_counts(makes_rowid))
-        database = session.database
-        schema = database.schema_cache.schema
+        self.makes_rowid, self.joins = makes_rowid, joins
+        self.check: list[Item] = [] if expected is None else [versions.assert_schema(expected)]
+        # These have no values.
+        self.opening: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
+        self.closing: list[Item] = []
         if schema is not None and schema.tracked:
-            opening.insert(0, tracking.BEGIN)
-            closing.append(tracking.END)
-        if turn is not None:
-            self._kept, joins = tickets.leave(turn), False
-            closing.append(tickets.release([turn]))
-        # An error of `tickets.leave` is shown as that of the first statement, which so must be one of the driver.
-        if turn is not None or not begins_with_write:
-            opening.insert(0, versions.TAKE_LOCK)
-        # Where the caller's statements are among the results.
-        self.start = len(opening) + (key is not None) + (expected is not None)
-        self.kind: Hashable = (database.clock, session.options.name) if joins else None
+            self.opening.append(tracking.BEGIN)
+            self.closing.append(tracking.END)
+        if resets_rowid:
+            self.opening += set_rowid()
+
+
+@dataclass(slots=True, eq=False)
+class WriteRequest:
+    """The statements of a write between those of the driver. `send_write` explains the fields."""
+
+    session: Session
+    items: Sequence[Item]
+    endpoint: Endpoint
+    timeout: float | None
+    notes: Sequence[Item]
+    form: WriteForm
+    turn: int | None
+    key: IdempotencyKey | None
+    # `send` sets the others. Where `items` are among the results of `results_in`.
+    start: int = 0
+    kind: Hashable = None
+    _head: Sequence[Item] = ()
+    _closing: Sequence[Item] = ()
 
     def send(self) -> Flow[Answer]:
         """Send it once. The answer is for `results_in`."""
-        endpoint = self.endpoint
-        self._head = head = _head_of(self.session, endpoint, self._kept)
-        sent = [*head] if self.key is None else [*head, self.key.use()]
-        sent += self._opening
-        if self._check is not None:
-            sent.append(self._check)
-        sent += (*self.items, *self._closing, *self.notes)
+        session, endpoint, form, key = self.session, self.endpoint, self.form, self.key
+        self._head = head = _head_of(session, endpoint, self.turn)
+        sent, closing, share = [*head], form.closing, None
+        if key is not None:
+            sent.append(key.use())
+            if len(self.items) == 1:
+                closing = [key.store_counts(form.makes_rowid), *closing]
+        if self.turn is not None:
+            # An error of `tickets.leave` is shown as that of the first statement, so that must be the driver's.
+            sent.append(versions.TAKE_LOCK)
+            closing = [*closing, tickets.release([self.turn])]
+        # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
+        elif form.joins and not endpoint.is_rewritten and session.database.own_writes is not None:
+            self.kind, share = (session.database.clock, session.options.name), self._as_part
+        sent += form.opening
+        sent += form.check
+        self.start, self._closing = len(sent) - len(head), closing
+        sent += self.items
+        sent += closing
+        sent += self.notes
         if endpoint.has_keys_off:
             endpoint, sent = EXECUTE, KEYS_OFF.items([sent])
-        share = None if self.kind is None else lambda _: self
-        return send_statements(self.session, endpoint, sent, self.timeout, _WRITE, share)
+        return send_statements(session, endpoint, sent, self.timeout, _WRITE, share)
+
+    def _as_part(self, _: Sequence[Item]) -> Part:
+        return self
 
     def results_in(self, answer: Answer) -> list[Result]:
         """Return the results from that of the key to the first error. If an earlier one has failed, only that."""
@@ -141,13 +158,13 @@ class WriteRequest:
 
     def _as_member(self, assert_token: str, now: int, checks: list[Item | None]) -> list[Item]:
         """Return its items in a group, and add what the group has to check for it."""
-        opening: list[Any] = [assert_token, *self._opening]
+        opening: list[Any] = [assert_token, *self.form.opening]
         if self.key is not None:
             key_check, use = self.key.use_in_group()
             opening.insert(1, use)
             checks.append(key_check)
         note_check, note = versions.note_in_group(self.notes[0], now)
-        checks += (self._check, note_check)
+        checks += (*self.form.check, note_check)
         # The server spends time on each item. In a joined text only one statement may have values.
         note[0] = "; ".join([*self._closing, note[0]])  # type: ignore[list-item]
         later = [[each[0], now] for each in self.notes[1:]]
@@ -179,13 +196,16 @@ class WriteRequest:
         return {"results": [], "error": commit["error"]}  # a deferred foreign key
 
 
-def _head_of(session: Session, endpoint: Endpoint, kept: Sequence[Item]) -> list[Item]:
+def _head_of(session: Session, endpoint: Endpoint, turn: int | None) -> list[Item]:
     """Return what a lone write begins with: first of all, the look for a restore."""
     watermark = versions.raise_watermark(session.database.clock)
     if endpoint.is_queued:
         return [watermark]
-    # The name stays even if the write fails, which it may do on some nodes only.
-    return [watermark, *database_name.record(session), *kept, *versions.KEEP_SO_FAR]
+    if session.options.name is None and turn is None:  # each item costs both sides some time
+        return [[f"{watermark[0]}; {versions.KEEP_SO_FAR}", watermark[1], watermark[2]]]
+    kept = () if turn is None else tickets.leave(turn)
+    # These stay even if the write fails, which it may do on some nodes only.
+    return [watermark, *database_name.record(session), *kept, versions.KEEP_SO_FAR]
 
 
 def _split(

@@ -17,6 +17,7 @@ from pyrqlite._database.schema import (
 from pyrqlite._database.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import change_database, send_with_versions
+from pyrqlite._database.write_request import WriteForm
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.script_state import ScriptState
@@ -259,8 +260,11 @@ def _attempt(
             options,
             UNKNOWN if all(each.kind in _ROW_KINDS for each in statements) else DEFINITION,
             None,
-            expected=expected_definitions(known, frozenset(used)),
-            begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
+            WriteForm(
+                session.database.schema_cache.schema,
+                expected_definitions(known, frozenset(used)),
+                begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
+            ),
             waits=any(each.kind is not StatementKind.READ for each in statements),
         )
         state.record(answer.results)

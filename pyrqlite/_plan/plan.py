@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import Self
+from typing import Any, Self
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
@@ -246,6 +246,9 @@ class ReadPlan(Plan):
 
 class WritePlan(Plan):
     """The plan of an INSERT, REPLACE, UPDATE or DELETE, or of another statement that may change something."""
+
+    # The statements of the driver around it, once `_database/write.py` has sent it.
+    form: Any = None
 
     @cached_property
     def keys(self) -> UnkeyedInsert | None:

@@ -20,7 +20,8 @@ from pyrqlite._database.send_write import (
     send_write,
 )
 from pyrqlite._database.session import Session
-from pyrqlite._database.write_request import may_join
+from pyrqlite._database.versions import assertion
+from pyrqlite._database.write_request import WriteForm, may_join
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.driver_tables import QUEUE, ROW_KEYS
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
@@ -176,12 +177,17 @@ class Commit:
             names |= {ROW_KEYS}
         return expected_definitions(self._log.schema.latest, names)
 
-    def _may_join(self) -> bool:
-        """Return whether the writes may go in a group. Not with a lock: others may be waiting for that."""
-        log = self._log
-        if self._lock.tickets or log.checks_keys or not may_join(self._session, log.write_set):
-            return False
-        return all(write.is_dml for write in log.writes)
+    def _form(self) -> WriteForm:
+        """Return the statements around the writes. With a lock they go alone: others may be waiting for that."""
+        log, schema = self._log, self._session.database.schema_cache.schema
+        joins = not (self._lock.tickets or log.checks_keys) and may_join(schema, log.write_set)
+        return WriteForm(
+            schema,
+            self._expected_definitions(),
+            begins_with_write=log.writes[0].is_dml,
+            resets_rowid=needs_reset(log.writes),
+            joins=joins and all(write.is_dml for write in log.writes),
+        )
 
     def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
         """Send the writes; if something that was read is newer, validate it and send them again.
@@ -190,7 +196,6 @@ class Commit:
         """
         session, log = self._session, self._log
         timeout = session.options.timeout
-        begins_with_write = log.writes[0].is_dml
         lock, has_waited = self._lock, False
         while self.conflicts < _MOST_ATTEMPTS:
             if self.conflicts >= _ATTEMPTS_BEFORE_DATABASE_LOCK:
@@ -199,19 +204,12 @@ class Commit:
             if session.state.foreign_keys is False and _may_meet_new_keys(log):
                 log.turn_keys_off()
             turn = lock.turn_id
+            endpoint = EXECUTE._replace(has_keys_off=True) if log.has_keys_off else EXECUTE
+            notes = checked_notes(session, log.write_set, assertion(asserted, waits=turn is None))
             try:
                 return (
                     yield from send_write(
-                        session,
-                        items,
-                        EXECUTE._replace(has_keys_off=True) if log.has_keys_off else EXECUTE,
-                        timeout,
-                        checked_notes(session, log.write_set, asserted, waits=turn is None),
-                        begins_with_write=begins_with_write,
-                        resets_rowid=needs_reset(log.writes),
-                        expected=self._expected_definitions(),
-                        turn=turn,
-                        joins=self._may_join(),
+                        session, items, endpoint, timeout, notes, self._form(), turn
                     )
                 )
             except LockedError:

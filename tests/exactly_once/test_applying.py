@@ -17,6 +17,7 @@ from pyrqlite import (
 )
 from pyrqlite._database.send_write import send_write
 from pyrqlite._database.session import call_options
+from pyrqlite._database.write_request import WriteForm
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.session import EngineSession
@@ -63,9 +64,7 @@ def prepared(tries: int = 3, **options: Any) -> EngineSession:
 def play(
     nodes: Nodes, items: Sequence[Any] = (WRITE,), made: EngineSession | None = None, **more: Any
 ) -> Answer:
-    flow = send_write(
-        made or prepared(), list(items), EXECUTE, 3.0, (), begins_with_write=True, **more
-    )
+    flow = send_write(made or prepared(), list(items), EXECUTE, 3.0, (), WriteForm(None, **more))
     try:
         return nodes.run(flow)
     finally:
@@ -108,7 +107,7 @@ class TestSending:
                 EXECUTE._replace(is_queued=True),
                 3.0,
                 (),
-                begins_with_write=True,
+                WriteForm(None),
             )
         )
         assert nodes.sent[0].statements == [WRITE]
@@ -141,7 +140,7 @@ class TestSending:
         nodes = Nodes(applied(CHANGED), applied(CHANGED))
         made = prepared()
         for _ in range(2):
-            nodes.run(send_write(made, [WRITE], EXECUTE, None, (), begins_with_write=True))
+            nodes.run(send_write(made, [WRITE], EXECUTE, None, (), WriteForm(None)))
         assert len(sent_keys(nodes)) == 2
 
     def test_own_failure_is_the_answer(self) -> None:
@@ -180,7 +179,7 @@ class TestTable:
         nodes = Nodes(CREATED, applied(CHANGED), applied(CHANGED))
         made = self.fresh()
         for _ in range(2):
-            nodes.run(send_write(made, [WRITE], EXECUTE, None, (), begins_with_write=True))
+            nodes.run(send_write(made, [WRITE], EXECUTE, None, (), WriteForm(None)))
         assert [sent.statements[0][:12] for sent in nodes.sent[:1]] == ["CREATE TABLE"]
         assert "redirect" in nodes.sent[0].request.target
 

@@ -13,6 +13,7 @@ import tenacity
 import pyrqlite
 from pyrqlite import OutcomeUnknownError, dbapi2, sqlite3
 from pyrqlite._database.send_write import send_write
+from pyrqlite._database.write_request import WriteForm
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer
 from pyrqlite._runner import run
@@ -62,7 +63,7 @@ class Outage:
         with self._monkeypatch.context() as patch:
             patch.setattr(time, "monotonic", lambda: self.now)
             made = session(retry=None, **options)
-            flow = send_write(made, ["DELETE FROM t"], EXECUTE, 60.0, (), begins_with_write=True)
+            flow = send_write(made, ["DELETE FROM t"], EXECUTE, 60.0, (), WriteForm(None))
             return run(flow, send, self._sleep, Nodes().look)
 
     def _sleep(self, seconds: float) -> None:

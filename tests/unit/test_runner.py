@@ -14,6 +14,7 @@ from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.send import send_request
 from pyrqlite._database.send_write import send_write
+from pyrqlite._database.write_request import WriteForm
 from pyrqlite._forks import with_lock
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
@@ -180,7 +181,7 @@ class TestDeadline:
         made = session(exactly_once=True, exactly_once_retry=attempts(9))
         made.database.idempotency_keys.set_generation(1)
         nodes = Slow(clock, AnswerLost("gone"), AnswerLost("gone"))
-        flow = send_write(made, ["INSERT"], EXECUTE, 3.0, (), begins_with_write=True)
+        flow = send_write(made, ["INSERT"], EXECUTE, 3.0, (), WriteForm(None))
         with pytest.raises(OutcomeUnknownError) as caught:
             nodes.play(with_deadline(flow, 1.5, clock))
         assert len(caught.value.attempts) >= 2

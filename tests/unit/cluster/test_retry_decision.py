@@ -13,6 +13,7 @@ from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._cluster.retry_decision import Action, Failure, action_after
 from pyrqlite._database.send_write import send_write
 from pyrqlite._database.session import send_statements
+from pyrqlite._database.write_request import WriteForm
 from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind
@@ -132,9 +133,7 @@ def told(kind: Sent, *answers: Answering, host: str = "a,b") -> Told:
     flow: Any
     if kind is None:
         nodes = Nodes(*answers, *[results({}, {"rows_affected": 1}, {})] * 8)
-        flow = send_write(
-            made, ["INSERT INTO t VALUES (1)"], EXECUTE, 3.0, (), begins_with_write=True
-        )
+        flow = send_write(made, ["INSERT INTO t VALUES (1)"], EXECUTE, 3.0, (), WriteForm(None))
     else:
         flow = send_statements(made, EXECUTE, ["SELECT"], 3.0, kind)
     try:
