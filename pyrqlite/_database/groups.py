@@ -29,7 +29,7 @@ from typing import Any, NoReturn
 
 from pyrqlite._forks import with_lock
 from pyrqlite._transport import reason
-from pyrqlite._transport.io import AnswerLost, NotSent, Request, Response, Split, TransportError
+from pyrqlite._transport.io import AnswerLost, NotSent, Request, Response, Split
 from pyrqlite.node import Node
 
 # For so many seconds a request keeps the turn. After that, the next group goes while it is still under way.
@@ -52,7 +52,7 @@ class Member:
     is_taken = False
     # Its wait is over. Without an outcome it has to send its request itself.
     is_done = False
-    outcome: Response | TransportError | None = None
+    outcome: Response | Exception | None = None
     # When it gives up the wait for its group, by monotonic(), if that is before the carrier does.
     end = inf
 
@@ -61,7 +61,7 @@ class Member:
         self.node, self.request, self.send = node, request, send
         self.lane = (request.part.kind, node, request.target, request.addresses)
 
-    def finish(self, outcome: Response | TransportError | None) -> None:
+    def finish(self, outcome: Response | Exception | None) -> None:
         """End its wait, unless that is over."""
         if not self.is_done:
             self.outcome, self.is_done = outcome, True
@@ -83,6 +83,17 @@ def may_wait(request: Request) -> bool:
         and len(request.body or b"") <= _LARGEST_MEMBER
         and request.is_cancelled is None
     )
+
+
+class Alike:
+    """The part of a request that does for all of its kind what each of them would do."""
+
+    def __init__(self, *kind: Hashable) -> None:
+        self.kind: Hashable = kind
+
+    def merge(self, parts: Sequence[Alike], request: Request) -> tuple[Request, Split]:
+        """Return the request of the first, whose response all get."""
+        return request, lambda response: [response] * len(parts)
 
 
 class Group:
@@ -120,13 +131,16 @@ class Group:
 
     def answer(self, response: Response) -> None:
         """Give each member its share of the response."""
-        shares = [response] if self._split is None else self._split(response)
+        try:
+            shares = [response] if self._split is None else self._split(response)
+        except (ValueError, TypeError, LookupError, AttributeError) as error:
+            raise AnswerLost(f"the answer to a group is not rqlite's: {error}") from error
         for member, share in zip(self.members, shares, strict=True):
             member.finish(share)
 
     def fail(self, error: BaseException) -> None:
         """Give each member that still waits its own copy of the error that has ended the request."""
-        if not isinstance(error, TransportError):
+        if not isinstance(error, Exception):  # only the carrier was cancelled
             kind = NotSent if isinstance(error.__cause__, NotSent) else AnswerLost
             error = kind(f"the request of a group has ended: {reason(error)}")
         for member in self.members:
@@ -285,7 +299,7 @@ def send_in_group(
         except BaseException as error:
             raise_interruption(_lanes, member, error)
         outcome = member.outcome
-        if isinstance(outcome, TransportError):
+        if isinstance(outcome, Exception):
             raise outcome
         return outcome or send(node, member.alone())
     finally:

@@ -9,12 +9,12 @@ from time import monotonic
 from pyrqlite._database import tracking, versions
 from pyrqlite._database.dry_run import dry_run
 from pyrqlite._database.request import SqlRequest
-from pyrqlite._database.session import Session, send_query, send_repeatable
+from pyrqlite._database.session import Session, send_query, send_repeatable, shared_if_alike
 from pyrqlite._plan.access import DEFINITION
 from pyrqlite._plan.definitions import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error
+from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
@@ -65,7 +65,10 @@ def _load(session: Session) -> Flow[list[str]]:
     changes = Changes(cache.schema)
     items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
     try:
-        answer = yield from send_query(session, items, "strong")
+        # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
+        answer = yield from send_query(
+            session, items, "strong", shared_if_alike(session, dumps(items))
+        )
     except OperationalError as error:
         if error.http_status != 401:
             raise

@@ -36,9 +36,11 @@ from pyrqlite._database.idempotency_keys import OTHER_EPOCH, REFUSED, Idempotenc
 from pyrqlite._database.session import (
     PendingWrite,
     Session,
+    Share,
     pending_writes,
     send_repeatable,
     send_statements,
+    shared_if_alike,
 )
 from pyrqlite._database.write_request import WriteForm, WriteRequest
 from pyrqlite._plan.driver_tables import (
@@ -313,10 +315,13 @@ def _create_tables(
     if clock.latest:  # there was a version table: perhaps another program has replaced the database
         items += [versions.begin(clock.next()), versions.raise_watermark(clock)]
     items += [*map(create, tables), *then]
+    # All threads of a new process come here. Their values are only times and a random number: any will do.
+    share = shared_if_alike(
+        session, *[each if isinstance(each, str) else each[0] for each in items]
+    )
     try:
-        answer = yield from IdempotentWrite(session, session.options.timeout).send_statements(
-            EXECUTE, items
-        )
+        write = IdempotentWrite(session, session.options.timeout)
+        answer = yield from write.send_statements(EXECUTE, items, share)
     except OutcomeUnknownError as error:
         raise OperationalError(
             f"the driver could not create its tables, and the write was not sent: {error}"
@@ -447,10 +452,12 @@ class IdempotentWrite:
             # The keys are gone, and so is the only sign that the first attempt was applied.
             raise self._unknown(missing.error) from None
 
-    def send_statements(self, endpoint: Endpoint, items: Sequence[Item]) -> Flow[Answer]:
+    def send_statements(
+        self, endpoint: Endpoint, items: Sequence[Item], share: Share | None = None
+    ) -> Flow[Answer]:
         """Send statements that may be repeated without harm, until they are answered."""
         send = partial(
-            send_statements, self._session, endpoint, items, self._timeout, RequestKind.WRITE
+            send_statements, self._session, endpoint, items, self._timeout, RequestKind.WRITE, share
         )
         return self.send_until_answered(send)
 

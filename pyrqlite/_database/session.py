@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -18,6 +18,7 @@ from pyrqlite._cluster.send import (
 )
 from pyrqlite._database import versions
 from pyrqlite._database.database import Database
+from pyrqlite._database.groups import Alike
 from pyrqlite._database.idempotency_keys import IdempotencyKey
 from pyrqlite._database.mode import Mode
 from pyrqlite._database.outcome import ConnectionState as ConnectionState
@@ -330,10 +331,21 @@ def _read_with_clock(
     return answer, versions.time_in(answer.results.pop(0))
 
 
-def send_query(session: Session, items: Sequence[Item], level: str = "weak") -> Flow[Answer]:
+def shared_if_alike(session: Session, *kind: Hashable) -> Share | None:
+    """Return how one request serves all that wait with this kind; None for a server in this process."""
+    if session.options.is_embedded:
+        return None
+    return lambda _: Alike(session.database.clock, *kind)
+
+
+def send_query(
+    session: Session, items: Sequence[Item], level: str = "weak", share: Share | None = None
+) -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
     endpoint = query_endpoint(level, len(items) > 1)
-    return send_statements(session, endpoint, items, session.options.timeout, RequestKind.READ)
+    return send_statements(
+        session, endpoint, items, session.options.timeout, RequestKind.READ, share
+    )
 
 
 def send_repeatable(

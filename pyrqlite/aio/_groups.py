@@ -8,7 +8,7 @@ from contextvars import Context
 from functools import partial
 
 from pyrqlite._database.groups import Group, Lanes, Member, NextGroup, may_wait, raise_interruption
-from pyrqlite._transport.io import Request, RequestKind, Response, TransportError
+from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.node import Node
 
 _READS = (RequestKind.READ, RequestKind.ANY_NODE, RequestKind.AUTO)
@@ -47,7 +47,7 @@ async def send_in_group(
         except BaseException as error:
             raise_interruption(lanes, member, error)
         outcome = member.outcome
-        if isinstance(outcome, TransportError):
+        if isinstance(outcome, Exception):
             raise outcome
         return outcome or await send(node, member.alone())
     finally:

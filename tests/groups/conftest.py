@@ -26,13 +26,13 @@ Call = Callable[[], Any]
 class Gathering:
     """Keeps writes waiting, as if a request were under way."""
 
-    def __init__(self, pool: ThreadPoolExecutor) -> None:
-        self._pool = pool
+    def __init__(self, pool: ThreadPoolExecutor, kind: type) -> None:
+        self._pool, self._kind = pool, kind
         self._joined = threading.Semaphore(0)
         self.held: dict[Any, groups.Lanes] = {}
 
     def join(self, lanes: groups.Lanes, member: groups.Member) -> bool:
-        if not isinstance(member.request.part, WriteRequest):
+        if not isinstance(member.request.part, self._kind):
             return _JOIN(lanes, member)
         if member.lane not in self.held:
             self.held[member.lane] = lanes
@@ -55,10 +55,10 @@ _JOIN = groups.Lanes.join
 
 
 @contextmanager
-def gathering() -> Iterator[Gathering]:
+def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
     """Return a block at whose end the writes that wait are sent. It ends when all calls have."""
     with ThreadPoolExecutor(40) as pool, pytest.MonkeyPatch.context() as patch:
-        made = Gathering(pool)
+        made = Gathering(pool, kind)
         patch.setattr(groups._Lane, "is_slow", lambda lane: False)
         patch.setattr(groups.Lanes, "join", lambda *given: made.join(*given))
         try:

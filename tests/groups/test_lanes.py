@@ -195,7 +195,9 @@ def test_a_slow_request_loses_the_turn(callers: Callers, monkeypatch: pytest.Mon
     stuck.answer()
 
 
-@pytest.mark.parametrize("error", [NotSent("no"), AnswerLost(timed_out=True), NodeUnresponsive()])
+@pytest.mark.parametrize(
+    "error", [NotSent("no"), AnswerLost(timed_out=True), NodeUnresponsive(), KeyError("password")]
+)
 def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exception) -> None:
     first, waiting = callers.behind_one(b"a", b"b")
     first.answer()

@@ -18,6 +18,7 @@ from pyrqlite import (
     SerializationError,
 )
 from pyrqlite._database import tracking
+from pyrqlite._database.groups import Alike
 from pyrqlite._plan.driver_tables import VERSIONS
 from tests.exactly_once.proxy import (
     APPLY,
@@ -340,3 +341,14 @@ def test_what_goes_alone_waits_for_no_group(site: Site) -> None:
         assert [group.add(call).result(0) for call, _ in alone] == [each for _, each in alone]
         assert not waiting.done()
     assert waiting.result()[0] == 1
+
+
+@blocking
+def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
+    site.post(json.dumps([TABLE]).encode())
+    with gathering(Alike) as group:
+        futures = [*map(group.add, inserts(site, *range(8)))]
+    assert sorted(each.result() for each in futures) == [(1, 1 + each) for each in range(8)]
+    first, second, *_ = site.proxy.seen
+    assert "level=strong" in first.target
+    assert "level=strong" not in second.target
