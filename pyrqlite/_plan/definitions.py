@@ -57,7 +57,7 @@ def definition_of(schema: Schema, name: str) -> set[str]:
     parent = name.removeprefix(CHILDREN_OF)
     return {
         table.sql
-        for table in schema.tables.values()
+        for table in map(schema.tables.__getitem__, schema.children_of(parent))
         if any(key.parent == parent and key.has_action for key in table.foreign_keys)
     }
 

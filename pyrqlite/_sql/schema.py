@@ -502,24 +502,59 @@ class Schema:
     @cached_property
     def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]:
         """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""
-        found: dict[str, list[tuple[str, tree.ForeignKey]]] = {}
-        for name, table in self.tables.items():
-            for key in table.key_clauses:
-                found.setdefault(key.parent.folded, []).append((name, key))
-        return found
+        return _References(self.tables)
 
     def children_of(self, parent: str) -> list[str]:
         """Return the tables that have a foreign key to this one. Names are folded."""
-        word = max(re.split("[\"'`]", parent), key=len)  # this part is the same in all quotes
+        named = _naming(self.tables, parent)
         return [
-            name
-            for name, table in self.tables.items()
-            if word in table.lower_sql and any(key.parent == parent for key in table.foreign_keys)
+            name for name, table in named if any(key.parent == parent for key in table.foreign_keys)
         ]
 
     def triggers_on(self, name: str) -> Sequence[Trigger]:
         """Return the triggers on a table or view."""
         return self.triggers.get(fold(name), ())
+
+
+def _naming(tables: Mapping[str, Table], name: str) -> Iterator[tuple[str, Table]]:
+    """Yield the tables whose texts may have a folded name. The others need not be parsed."""
+    word = max(re.split("[\"'`]", name), key=len)  # this part is the same in all quotes
+    return (each for each in tables.items() if word in each[1].lower_sql)
+
+
+class _References(Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]):
+    """`Schema.references`. It looks for the keys of a parent when they are first asked for."""
+
+    def __init__(self, tables: Mapping[str, Table]) -> None:
+        self._tables = tables
+        self._has_any = any(table.key_clauses for table in tables.values())
+        self._found: dict[str, list[tuple[str, tree.ForeignKey]]] = {}
+
+    def __getitem__(self, parent: str) -> Sequence[tuple[str, tree.ForeignKey]]:
+        found = self._found.get(parent)
+        if found is None:
+            named = _naming(self._tables, parent)
+            keys = ((name, key) for name, table in named for key in table.key_clauses)
+            found = [each for each in keys if each[1].parent.folded == parent]
+            if parent in self._tables:  # a program may name any number of others
+                self._found[parent] = found
+        if not found:
+            raise KeyError(parent)
+        return found
+
+    def __contains__(self, parent: Any) -> bool:
+        found = self._found.get(parent)
+        return super().__contains__(parent) if found is None else bool(found)
+
+    def __iter__(self) -> Iterator[str]:
+        keys = (key for table in self._tables.values() for key in table.key_clauses)
+        return iter(dict.fromkeys(key.parent.folded for key in keys))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __bool__(self) -> bool:
+        return self._has_any
 
 
 def written_table(statement: Statement, schema: Schema | None) -> Table | None:

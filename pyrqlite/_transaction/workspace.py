@@ -73,7 +73,9 @@ class Workspace:
     def close(self) -> None:
         """Free the rows."""
         sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
-        if sandbox is not None and self._extra is not True and not sandbox.is_in_file:
+        if sandbox is None or self._extra is True or sandbox.is_in_file:
+            return
+        if not self._log.changes_schema:  # else its schema is about to be old
             give_back(self.schema, self._encoding, sandbox)
 
     def check_schema(self, schema: Schema) -> None:

@@ -90,3 +90,22 @@ def test_the_end_of_a_long_text_and_new_rowids_are_changes() -> None:
         database.execute(change)
         schema, _ = load(database, schema)
         assert summary(schema) == summary(schema_of(database))
+
+
+def test_the_keys_to_a_table_are_found_without_parsing_all_others() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute(
+        'CREATE TABLE "shop""s" (id UNIQUE); CREATE TABLE child (id REFERENCES `SHOP"S` (id))'
+    )
+    for number in range(20):
+        database.execute(f"CREATE TABLE t{number} (id INTEGER PRIMARY KEY, up REFERENCES t0)")
+    schema = schema_of(database)
+    assert (
+        [name for name, _ in schema.references['shop"s']]
+        == schema.children_of('shop"s')
+        == ["child"]
+    )
+    assert schema.references
+    assert "child" not in schema.references
+    assert sum("definition" in vars(each) for each in schema.tables.values()) <= 2
+    assert sorted(schema.references) == ['shop"s', "t0"]
