@@ -103,8 +103,14 @@ class Database:
         self.warned: set[tuple[str, ...]] = set()
         # The `id` of each read by key that is under way.
         self.reads_by_key: set[int] = set()
-        with_lock(self, lambda database: database.reads_by_key.clear())
+        # The writes that are under way, or wait for a group.
+        self.writes: set[object] = set()
+        with_lock(self, Database._forget_requests)
         self._know_nothing()
+
+    def _forget_requests(self) -> None:
+        self.reads_by_key.clear()
+        self.writes.clear()
 
     def _know_nothing(self) -> None:
         options = self._options

@@ -185,13 +185,10 @@ def with_keys(plan: WritePlan, rows: Rows, first: int) -> KeyedRows:
 
 def with_next_key(plan: WritePlan, rows: Rows) -> KeyedRows:
     """Let the server find keys after all reserved ones when it applies an INSERT. That cannot fail."""
-    unchanged = KeyedRows(plan, rows)
-    if plan.schema is None or ROW_KEYS not in plan.schema.tables:
-        return unchanged
-    insert = plan.keys
+    insert = None if plan.schema is None or ROW_KEYS not in plan.schema.tables else plan.keys
     # With AUTOINCREMENT, keys are reserved in SQLite's own sequence.
     if insert is None or insert.table.autoincrement or insert.has_keys(rows):
-        return unchanged
+        return KeyedRows(plan, rows)
     return KeyedRows(plan.variant(insert.unkeyed), rows, unkeyed=insert)
 
 

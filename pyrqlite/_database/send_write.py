@@ -99,7 +99,8 @@ def send_write(
     Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
     those of the form, LockedError if another client has locked the database.
     """
-    keys, is_queued = session.database.idempotency_keys, endpoint.is_queued
+    database, is_queued = session.database, endpoint.is_queued
+    keys = database.idempotency_keys
     is_idempotent = session.options.exactly_once and not is_queued
     has_created = False
     if is_queued or (is_idempotent and keys.needs_renewal()):
@@ -113,20 +114,23 @@ def send_write(
         sent_at = time.monotonic()
         outcome: _Outcome
         try:
-            outcome = request.results_in((yield from request.send()))
-        except (Error, Interrupted, UnicodeEncodeError) as error:
-            outcome = error
-        else:
-            if not is_queued and outcome[-1].error is None:
-                if key is not None:
-                    keys.release(key, is_applied=True)
-                record_commit()  # no retry helper may repeat it
-                return _own_results(session, request, outcome)
-        try:
+            database.writes.add(request)
+            try:
+                outcome = request.results_in((yield from request.send()))
+            except (Error, Interrupted, UnicodeEncodeError) as error:
+                outcome = error
+            else:
+                if not is_queued and outcome[-1].error is None:
+                    if key is not None:
+                        keys.release(key, is_applied=True)
+                    record_commit()  # no retry helper may repeat it
+                    return _own_results(session, request, outcome)
             return (yield from _conclude(session, request, outcome, sent_at))
         except _MissingTableError as missing:
             if has_created:
                 raise missing.error from None
+        finally:
+            database.writes.discard(request)
         yield from _create_write_tables(session, with_queue=turn is not None)
         has_created = True
 

@@ -105,12 +105,15 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     # Nobody would hear that the assertion of a queued write has failed.
     if is_queued and (yield from has_changed(session, _expected(plan))):
         raise OldSchemaError
-    keyed = with_next_key(plan, rows)
-    if keyed.unkeyed is not None and not is_queued:
-        keyed = yield from avoid_reserved_keys(session, plan, rows, keyed)
-    prepared = prepare(session, keyed.plan, keyed.rows, options)
+    if plan.schema is None or ROW_KEYS not in plan.schema.tables:
+        keyed, unkeyed, prepared = None, None, prepare(session, plan, rows, options)
+    else:
+        keyed = with_next_key(plan, rows)
+        if keyed.unkeyed is not None and len(keyed.unkeyed.numbers) > 1 and not is_queued:
+            keyed = yield from avoid_reserved_keys(session, plan, rows, keyed)
+        unkeyed, prepared = keyed.unkeyed, prepare(session, keyed.plan, keyed.rows, options)
     access = prepared.completed.access_for(prepared.given)
-    batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
+    batch = yield from make_batch(session, prepared, options, unkeyed)
     counts, returns_rows = plan.counts, batch.packed is not None
     if is_queued or returns_rows:
         form = WriteForm(plan.schema, None if is_queued else _expected(plan))
@@ -127,15 +130,16 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
             _check_rows_arrived(results[0].check())
         outcome = Outcome() if is_queued else batch.outcome(results)
     except DatabaseError as error:
-        check_key_taken(keyed, error)
+        if keyed is not None:
+            check_key_taken(keyed, error)
         raise
-    if outcome.rowcount >= 0 and len(batch.items) == len(rows) > 1:
+    if (runs := len(rows)) > 1 and outcome.rowcount >= 0 and len(batch.items) == runs:
         outcome.changes = results[-1].rows_affected
-    outcome.infer_changes(counts, len(rows))
-    if outcome.lastrowid == NO_ROWID:
-        outcome.lastrowid = None
-    else:
+    outcome.infer_changes(counts, runs)
+    if outcome.lastrowid is None:
         outcome.infer_rowid(counts)
+    elif outcome.lastrowid == NO_ROWID:
+        outcome.lastrowid = None
     return outcome
 
 

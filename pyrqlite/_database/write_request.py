@@ -8,6 +8,8 @@
 Each member has a transaction of its own, so no failure reaches another one, and no reader sees its note without its
 rows. What no member can change is checked once: definitions, the gate, the generation of keys. If that fails, no
 member runs, and each goes alone to get its own error.
+
+If no other write is under way, a write does not even enter a lane. So two writers never wait for each other.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from pyrqlite._protocol.chains import KEYS_OFF, PLAIN, Chain
 from pyrqlite._protocol.endpoints import EXECUTE, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transport.io import Flow, Part, Request, RequestKind, Response, Split
+from pyrqlite._transport.io import Flow, Request, RequestKind, Response, Split
 
 _WRITE = RequestKind.WRITE
 # A server or a proxy has refused the body. That may be the fault of one member, or of the size of all.
@@ -96,7 +98,7 @@ class WriteRequest:
     # `send` sets the others. Where `items` are among the results of `results_in`.
     start: int = 0
     kind: Hashable = None
-    _head: Sequence[Item] = ()
+    _head: Sequence[Any] = ()
     _closing: Sequence[Item] = ()
 
     def send(self) -> Flow[Answer]:
@@ -112,9 +114,8 @@ class WriteRequest:
             # An error of `tickets.leave` is shown as that of the first statement, so that must be the driver's.
             sent.append(versions.TAKE_LOCK)
             closing = [*closing, tickets.release([self.turn])]
-        # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
-        elif form.joins and not endpoint.is_rewritten and session.database.own_writes is not None:
-            self.kind, share = (session.database.clock, session.options.name), self._as_part
+        elif len(session.database.writes) > 1 and self._may_join():
+            self.kind, share = (session.database.clock, session.options.name), lambda _: self
         sent += form.opening
         sent += form.check
         self.start, self._closing = len(sent) - len(head), closing
@@ -125,8 +126,11 @@ class WriteRequest:
             endpoint, sent = EXECUTE, KEYS_OFF.items([sent])
         return send_statements(session, endpoint, sent, self.timeout, _WRITE, share)
 
-    def _as_part(self, _: Sequence[Item]) -> Part:
-        return self
+    def _may_join(self) -> bool:
+        # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
+        return self.form.joins and not (
+            self.endpoint.is_rewritten or self.session.options.is_embedded
+        )
 
     def results_in(self, answer: Answer) -> list[Result]:
         """Return the results from that of the key to the first error. If an earlier one has failed, only that."""
@@ -137,7 +141,7 @@ class WriteRequest:
             database_name.raise_other_name(self.session, results)
             return results[-1:]
         if head:
-            self.session.database.clock.watermark = int(head[0][1])
+            self.session.database.clock.watermark = head[0][1]
         return results[len(head) :]
 
     def merge(self, parts: Sequence[WriteRequest], request: Request) -> tuple[Request, Split]:

@@ -65,8 +65,10 @@ class UnkeyedInsert:
 
     def has_keys(self, rows: Sequence[Sequence[Value]]) -> bool:
         """Return whether the application gives a key in any of these rows of values."""
-        numbers = (number for number in self.numbers if number <= self.given)
-        return any(values[number - 1] is not None for number in numbers for values in rows)
+        for number in self.numbers:
+            if number <= self.given and any(values[number - 1] is not None for values in rows):
+                return True
+        return False
 
     def with_keys(self, values: Sequence[Value], first: int) -> list[Value]:
         """Return the values with keys from `first` on."""

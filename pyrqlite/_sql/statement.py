@@ -103,7 +103,7 @@ class Statement:
         text = apply_templates(self.text, self.placeholders, bound.templates)
         return Query(self, self.variant(text), bound.values)
 
-    @property
+    @cached_property
     def has_returning(self) -> bool:
         """Whether it is a write with a RETURNING clause."""
         return len(self.without_returning) < len(self.text)

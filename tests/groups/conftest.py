@@ -13,6 +13,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._database import groups
+from pyrqlite._database.database import _databases
 from pyrqlite._database.write_request import WriteRequest
 from tests.exactly_once.proxy import Message, Proxy
 from tests.support.plain_http import send_once
@@ -61,6 +62,8 @@ def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
         made = Gathering(pool, kind)
         patch.setattr(groups._Lane, "is_slow", lambda lane: False)
         patch.setattr(groups.Lanes, "join", lambda *given: made.join(*given))
+        for database in _databases.values():
+            patch.setattr(database, "writes", {made})
         try:
             yield made
         finally:
