@@ -269,7 +269,7 @@ def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
 
     With one time for all, a node that accepts a member which the leader refuses would give later times to the next.
     """
-    _, now, seen = raise_watermark(clock)
+    _, now, seen = [*raise_watermark(clock)]
     first = max(int(now), clock.last_sent + 2)
     times = range(first, first + 2 * count, 2)
     clock.last_sent = times[-1]
@@ -281,7 +281,7 @@ def note_in_group(statement: Item, now: int) -> tuple[Item | None, list[Any]]:
 
     So if it asserts only these, it is two statements: one that members can share, and a shorter note.
     """
-    text, _, write_set, seen, *prefix = statement
+    text, _, write_set, seen, *prefix = [*statement]
     regions = loads(write_set)
     if len(regions) > _MOST_SHORT_REGIONS or loads(seen).keys() - (_CLOCK_NAME, SCHEMA, GATE):
         return None, [text, now, write_set, seen, *prefix]

@@ -229,4 +229,7 @@ def _split(
     if transactions is None:
         raise ValueError("the server has not given one result for each statement")
     shares = map(WriteRequest.answer_of, parts, transactions[1:], times)
-    return [each and Response(200, response.headers, dumps(each), response.node) for each in shares]
+    return [
+        None if each is None else Response(200, response.headers, dumps(each), response.node)
+        for each in shares
+    ]

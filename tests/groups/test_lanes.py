@@ -7,7 +7,7 @@ import os
 import queue
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future
 from typing import Any
 
@@ -39,7 +39,7 @@ IS_SLOW = groups._Lane.is_slow
 class Word:
     """A part whose response is its own body. One that is `-` is not run in a group."""
 
-    kind = "word"
+    kind: Hashable = "word"
 
     def __init__(self, text: bytes) -> None:
         self.text = text
