@@ -336,7 +336,7 @@ class TestLoad:
         nodes = Nodes(SAID_NOTHING, SAID_NOTHING, UNREADABLE)
         with open_source(io.BytesIO(SCRIPT)) as source:
             nodes.play(_backups.load(made, FileUpload(source, None), None))
-        assert "sqlite_schema" in nodes.sent[-1].statements[0]
+        assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
 
     def test_refused_before_anything_large_left(self, tmp_path: Path) -> None:
         error = loading(tmp_path, PAGE, Reply(401))
