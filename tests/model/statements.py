@@ -76,6 +76,22 @@ GRAMMAR: dict[str, dict[str, float]] = {
         "<state>": 2,
         "<search>": 2,
     },
+    # Joins by any columns, for the tests of regions.
+    "join": {
+        "SELECT * FROM <t> c <joined> WHERE c.id IN ($id, $id)": 4,
+        "SELECT * FROM <t> c <joined> WHERE c.name = $name AND p.n > 1": 1,
+        "SELECT count(*) FROM <t> c <joined> WHERE p.id = $id": 0.5,
+        "SELECT z.n FROM <t> c <joined> <kind> <p> z ON z.id = p.<column> WHERE c.id = $id": 1,
+    },
+    "joined": {
+        "<kind> <p> p ON p.<column> = c.<column><more>": 3,
+        "<kind> <p> p ON c.name = p.name<more>": 2,
+        "<kind> <c> p ON (c.id = p.parent_id)": 1,
+        "<kind> <p> p USING (name)": 0.3,
+    },
+    "kind": {"JOIN": 4, "LEFT JOIN": 4, "RIGHT JOIN": 0.3, "FULL JOIN": 0.3, "CROSS JOIN": 0.3},
+    "column": {"id": 2, "name": 1, "n": 1},
+    "more": {"": 16, " AND p.n > 1": 2, " OR p.n = 1": 1, " + 1": 1, " COLLATE NOCASE": 1},
     "state": {"SELECT last_insert_rowid() AS id": 1, "SELECT changes() AS n": 1},
     "store_state": {
         "UPDATE counter SET n = last_insert_rowid() WHERE name = 'all'": 1,

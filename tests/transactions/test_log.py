@@ -12,7 +12,7 @@ from pyrqlite._transaction.steps import SavepointStep, Step, Write
 from pyrqlite._transaction.transaction import Status, Transaction
 from tests.support.worlds import one_world
 from tests.transactions.clients import query
-from tests.unit.plan.random_sql import Database
+from tests.unit.plan.plain_sqlite import Database
 
 world = one_world  # nothing here depends on how requests are carried
 

@@ -17,7 +17,7 @@ from pyrqlite._database.versions import (
 )
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
-from tests.unit.plan.random_sql import Database, Sql
+from tests.unit.plan.plain_sqlite import Database, Sql
 
 
 @pytest.fixture

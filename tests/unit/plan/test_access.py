@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
-from random import Random
 from typing import Any
 
 import pytest
@@ -19,7 +18,7 @@ from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
-from tests.unit.plan.random_sql import Database, RandomSql, Sql
+from tests.unit.plan.plain_sqlite import Database, RandomSql, Sql
 
 SHOP = Database(
     "CREATE TABLE orders(id INTEGER PRIMARY KEY, customer INT REFERENCES customers, note TEXT DEFAULT 'n')",
@@ -176,8 +175,8 @@ def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
 
 def check_random(seed: int) -> bool:
     """Random reads and writes of a random database."""
-    made = RandomSql(Random(seed))
-    check(made.database(), [made.read() for _ in range(16)], [made.write() for _ in range(12)])
+    made = RandomSql(seed)
+    check(made.database, [made.read() for _ in range(16)], [made.write() for _ in range(12)])
     return True
 
 
@@ -208,8 +207,9 @@ def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) 
 
 def check_joins(seed: int) -> bool:
     """Random joins and writes of a random database."""
-    made = RandomSql(Random(seed))
-    check(made.database(), [made.join() for _ in range(16)], [made.write() for _ in range(24)])
+    made = RandomSql(seed)
+    joins = [made.read("<join>") for _ in range(16)]
+    check(made.database, joins, [made.write() for _ in range(24)])
     return True
 
 

@@ -6,7 +6,6 @@ import gc
 import sqlite3
 import weakref
 from collections.abc import Callable
-from random import Random
 from typing import Any
 
 import pytest
@@ -19,7 +18,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
 from tests.support.properties import examples
-from tests.unit.plan.random_sql import Database, RandomSql, Sql
+from tests.unit.plan.plain_sqlite import Database, RandomSql, Sql
 
 DATABASE = Database(
     "CREATE TABLE parents(id INTEGER PRIMARY KEY AUTOINCREMENT, x)",
@@ -168,16 +167,19 @@ def test_the_copy_of_a_schema_goes_with_it() -> None:
 # Against SQLite
 
 
+TABLES = ("account", "orders", "item", "counter", "audit", "search")
+
+
 def changed(database: Database, before: Database) -> set[str]:
     """The tables that have other rows than before."""
-    queries = {name: Sql(f"SELECT * FROM {name}") for name in "ab"}
+    queries = {name: Sql(f"SELECT * FROM {name}") for name in TABLES}
     return {name for name, sql in queries.items() if database.show(sql) != before.show(sql)}
 
 
 def check_random(seed: int) -> bool:
     """Each table that a write changes is written, and each that changes what a query shows is read."""
-    made = RandomSql(Random(seed))
-    database = made.database()
+    made = RandomSql(seed)
+    database = made.database
     find, before = Footprints(database.schema).find, Database()
     database.connection.backup(before.connection)
     for sql in [made.write() for _ in range(20)]:
@@ -189,11 +191,9 @@ def check_random(seed: int) -> bool:
     database.connection.execute("PRAGMA foreign_keys = OFF")
     for sql in [made.read() for _ in range(20)]:
         shown, found = database.show(sql), find(parse(sql.text))
-        if found is None and "rowid" in sql.text and "FROM v" in sql.text:
-            continue  # only some builds of SQLite give a view a rowid
-        for name in "ab":
+        for name in TABLES:
             with database.rolled_back():
-                database.show(Sql(f"DELETE FROM {name} WHERE x % 2"))
+                database.show(Sql(f"DELETE FROM {name} WHERE n % 2"))
                 if changed(database, before) == {name} and database.show(sql) != shown:
                     assert found is not None, sql
                     assert name in found.read, sql

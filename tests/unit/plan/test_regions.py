@@ -15,7 +15,7 @@ from pyrqlite._plan.plan import access_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
-from tests.unit.plan.random_sql import Database, Sql
+from tests.unit.plan.plain_sqlite import Database, Sql
 from tests.unit.plan.test_access import check, read_names
 
 TYPES = ("INT", "UUID", "BLOB", "TEXT", "UUID COLLATE NOCASE", "TEXT COLLATE RTRIM")

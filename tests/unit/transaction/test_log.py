@@ -21,7 +21,7 @@ from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import Step, Write
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
 from tests.support.properties import examples
-from tests.unit.plan.random_sql import Database
+from tests.unit.plan.plain_sqlite import Database
 
 SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
 
