@@ -76,11 +76,12 @@ def write(
             cache = database.schema_cache
             schema = cache.schema if cache.is_fresh() else (yield from current_schema(session))
             plan = WritePlan.of(statement, schema)
+            plain = plan.without_returning if statement.has_returning else plan
             if session.state.foreign_keys is False and may_use_keys([statement], schema):
-                if statement.has_returning and not options.queue:
+                if plain is None and not options.queue:
                     raise KeysOffError
                 options = options.replace(has_keys_off=True)
-            return (yield from _attempt(session, plan, rows, options))
+            outcome = yield from _attempt(session, plain or plan, rows, options)
         except KeyTakenError as taken:
             database.row_keys.clear()
             failure = taken.error
@@ -94,7 +95,17 @@ def write(
                 raise
             database.expire_schema()
             is_schema_new, failure = True, error
+        else:
+            if plain is not plan and plain is not None and not options.queue:
+                _show_rowid(outcome, plan)
+            return outcome
     raise failure
+
+
+def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
+    """Give the outcome of an INSERT the row that its RETURNING would have shown."""
+    outcome.columns = columns = [*plan.returning.columns]
+    outcome.rows = [(outcome.lastrowid,) * len(columns)] if outcome.rowcount else []
 
 
 def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:

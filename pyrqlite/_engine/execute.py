@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pyrqlite._cluster.retry_policies import Retries, conflict_retry
@@ -132,18 +133,20 @@ def _write_at_once(
 ) -> Flow[Outcome]:
     """Write rows outside of the program's transactions."""
     if session.options.exactly_once and statement.has_returning and not options.queue:
-        # Other writers can defeat any transaction, but not a statement that is sent as it is.
-        with suppress(SerializationError):
-            policy = conflict_retry(_RETURNING_ATTEMPTS)
-            return (yield from _write_in_transaction(session, statement, rows, options, policy))
+        schema = yield from current_schema(session)
+        if WritePlan.of(statement, schema).without_returning is None:
+            # Other writers can defeat any transaction, but not a statement that is sent as it is.
+            with suppress(SerializationError):
+                policy = partial(conflict_retry, _RETURNING_ATTEMPTS)
+                return (yield from _write_in_transaction(session, statement, rows, options, policy))
     try:
         return (yield from write(session, statement, rows, options))
     except KeysOffError:
-        policy = conflict_retry()
+        pass  # only a transaction can do it
     except DatabaseError as caught:
         error = yield from resolve_violation(session, None, statement, caught)
         raise error from error.__cause__
-    return (yield from _write_in_transaction(session, statement, rows, options, policy))
+    return (yield from _write_in_transaction(session, statement, rows, options, conflict_retry))
 
 
 def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]:
@@ -286,18 +289,19 @@ def _write_in_transaction(
     statement: Statement,
     rows: Rows,
     options: CallOptions,
-    policy: tenacity.Retrying,
+    make_policy: Callable[[], tenacity.Retrying],
 ) -> Flow[Outcome]:
     """Run a write with RETURNING in a transaction of its own, which returns the rows before it is committed.
 
     If the answer to the commit is lost, the rows are known.
     """
-    retries = Retries(policy)
-    while (yield from retries.next()):
+    retries = None  # a policy costs as much as a request, and most writes need none
+    while retries is None or (yield from retries.next()):
         transaction = Transaction(session, Isolation.SERIALIZABLE)
         try:
             flow = execute_in(session, transaction, statement, rows, options)
             return (yield from transaction.commit_after(flow))
         except SerializationError as error:
+            retries = retries or Retries(make_policy())
             retries.failed(error)
     raise AssertionError("a policy ends with an attempt or with an error")

@@ -37,7 +37,12 @@ from pyrqlite._plan.packing.columns import (
     with_long_reals,
 )
 from pyrqlite._plan.packing.read import PackedRead, columns_query
-from pyrqlite._plan.packing.returning import PackedReturning, makes_rowid, pack_returning
+from pyrqlite._plan.packing.returning import (
+    PackedReturning,
+    makes_rowid,
+    pack_returning,
+    returns_only_key,
+)
 from pyrqlite._plan.regions import Partition
 from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.sandbox_plan import (
@@ -269,6 +274,18 @@ class WritePlan(Plan):
     def returning(self) -> PackedReturning:
         """How the rows of its RETURNING travel. A view has to be in `schema.described` before."""
         return pack_returning(self.statement, self.schema)
+
+    @cached_property
+    def without_returning(self) -> WritePlan | None:
+        """The plan without its RETURNING, if that shows only the rowid of one new row, which any answer has."""
+        counts, statement = self.counts, self.statement
+        if (
+            counts.is_one_row
+            and not counts.is_ambiguous
+            and returns_only_key(statement, self.schema)
+        ):
+            return self.variant(statement.variant(statement.without_returning))
+        return None
 
     @cached_property
     def is_packable(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 from contextlib import closing
 from functools import partial
 from itertools import chain
@@ -352,3 +353,27 @@ def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
     first, second, *_ = site.proxy.seen
     assert "level=strong" in first.target
     assert "level=strong" not in second.target
+
+
+@blocking
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost: bool) -> None:
+    def returned(connection: Any, sql: str) -> Any:
+        cursor = connection.execute(sql)
+        return cursor.fetchall(), [each[0] for each in cursor.description], cursor.rowcount
+
+    writes = [
+        "INSERT INTO t (n) VALUES (1) RETURNING id",
+        "INSERT OR IGNORE INTO t (n) VALUES (1) RETURNING id",
+        "INSERT INTO t VALUES (0, 2) RETURNING t.id AS key, id",
+        "REPLACE INTO t VALUES ('-7', 2) RETURNING id",
+        "INSERT INTO t (n) SELECT 3 WHERE 0 RETURNING id",
+        "INSERT INTO t DEFAULT VALUES RETURNING id",
+    ]
+    site.create(TABLE)
+    site.proxy.script(APPLY, drop_answer if is_lost else forward)
+    told = together([partial(returned, site.connect(), sql) for sql in writes])
+    with closing(sqlite3.connect(":memory:")) as plain:
+        plain.execute(TABLE)
+        assert told == [returned(plain, sql) for sql in writes]
+    assert is_lost or len(site.proxy.seen) == 1

@@ -102,6 +102,20 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
     )
 
 
+def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether the RETURNING of an INSERT shows nothing but the INTEGER PRIMARY KEY of its table."""
+    insert, table = statement.tree, written_table(statement, schema)
+    if not isinstance(insert, tree.Insert) or insert.returning is None:
+        return False
+    if table is None or table.kind != "table" or table.rowid_column is None:
+        return False
+    key = _column_cell(table, table.rowid_column).sql
+    return all(
+        isinstance(entry, tree.ResultColumn) and _cell(statement, entry, table).sql == key
+        for entry in insert.returning.columns
+    )
+
+
 def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
     """Return the view or virtual table that a RETURNING shows. The schema lacks their columns."""
     write = statement.tree
