@@ -254,7 +254,7 @@ def is_old_schema(error: str | None) -> bool:
     return error is not None and error.endswith(_SCHEMA_ERRORS)
 
 
-def raise_watermark(clock: Clock) -> Item:
+def raise_watermark(clock: Clock) -> list[Any]:
     """Return the statement that notes a change of everything if the database was restored.
 
     It belongs in each request that moves the clock, in a transaction that no node can refuse. Else a node that has
@@ -269,8 +269,8 @@ def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
 
     With one time for all, a node that accepts a member which the leader refuses would give later times to the next.
     """
-    _, now, seen = [*raise_watermark(clock)]
-    first = max(int(now), clock.last_sent + 2)
+    _, now, seen = raise_watermark(clock)
+    first = max(now, clock.last_sent + 2)
     times = range(first, first + 2 * count, 2)
     clock.last_sent = times[-1]
     return [_RAISE_WATERMARK_OF_GROUP, first, seen, 2 * count], times
@@ -281,7 +281,8 @@ def note_in_group(statement: Item, now: int) -> tuple[Item | None, list[Any]]:
 
     So if it asserts only these, it is two statements: one that members can share, and a shorter note.
     """
-    text, _, write_set, seen, *prefix = [*statement]
+    assert isinstance(statement, list)
+    text, _, write_set, seen, *prefix = statement
     regions = loads(write_set)
     if len(regions) > _MOST_SHORT_REGIONS or loads(seen).keys() - (_CLOCK_NAME, SCHEMA, GATE):
         return None, [text, now, write_set, seen, *prefix]

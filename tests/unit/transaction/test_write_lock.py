@@ -105,7 +105,10 @@ def expect_writes_first(carried: Counting) -> None:
     for request in sent:
         first = json.loads(request.body or b"")[0]
         text = first if isinstance(first, str) else first[0]
-        assert all(parse(each).verb in WRITES for each in split(text)), request.target
+        # What follows a COMMIT in the same item has the lock from its start.
+        statements = split(text.removesuffix("COMMIT; BEGIN IMMEDIATE"))
+        assert statements
+        assert all(parse(each).verb in WRITES for each in statements), request.target
 
 
 def _is_transaction(request: Request) -> bool:
