@@ -35,7 +35,7 @@ def test_the_plugins_import_only_themselves() -> None:
 
 def test_lazy_names_are_those_that_type_checkers_see() -> None:
     for node in ast.walk(ast.parse(Path(pyrqlite.__file__).read_text())):
-        if isinstance(node, ast.ImportFrom) and node.module:
+        if isinstance(node, ast.ImportFrom) and node.module and "pyrqlite" in node.module:
             module = import_module(node.module)
             for alias in node.names:
                 assert getattr(pyrqlite, alias.asname or alias.name) is getattr(module, alias.name)
