@@ -86,14 +86,14 @@ def _changes_query() -> str:
             FROM _pyrqlite_steps WHERE length(rest)
         ),
         _pyrqlite_sums AS MATERIALIZED (
-            SELECT owner, checksum, checksum IN (SELECT value FROM json_each(?1)) AS is_known FROM (
+            SELECT owner, checksum, checksum IN (SELECT value FROM temp.json_each(?1)) AS is_known FROM (
                 -- With a factor for each object, two changes do not cancel each other.
                 SELECT owner, sum((v * (place % 30011 + 1) + place) % {_PRIME}) AS checksum
                 FROM _pyrqlite_steps WHERE NOT length(rest) GROUP BY owner COLLATE NOCASE
             )
         )
         SELECT {", ".join(f"({each})" for each in described)},
-            (SELECT json_group_array(value) FROM json_each(?1)
+            (SELECT json_group_array(value) FROM temp.json_each(?1)
                 WHERE value NOT IN (SELECT checksum FROM _pyrqlite_sums))
     """)
 
