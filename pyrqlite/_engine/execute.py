@@ -142,11 +142,11 @@ def _write_at_once(
     try:
         return (yield from write(session, statement, rows, options))
     except KeysOffError:
-        pass  # only a transaction can do it
+        policy = partial(conflict_retry)  # only a transaction can do it
     except DatabaseError as caught:
         error = yield from resolve_violation(session, None, statement, caught)
         raise error from error.__cause__
-    return (yield from _write_in_transaction(session, statement, rows, options, conflict_retry))
+    return (yield from _write_in_transaction(session, statement, rows, options, policy))
 
 
 def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]:
