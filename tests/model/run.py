@@ -96,7 +96,8 @@ class Run:
                     raise Difference("final data", detail)
 
     def _wait_for_followers(self) -> None:
-        self.operator.execute("PRAGMA user_version = 2")
+        # A write of the driver would wait for a client that still has the lock.
+        send_once(self.urls[0], "POST", "/db/execute", b'["PRAGMA user_version = 2"]')
         target = "/db/query?level=none&q=SELECT+*+FROM+pragma_user_version"
         wait_until(
             lambda: all("[[2]]" in send_once(url, "GET", target).text for url in self.urls),
