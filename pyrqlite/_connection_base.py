@@ -27,6 +27,7 @@ from pyrqlite._engine.control import migrating
 from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
 from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import EngineSession
+from pyrqlite._file_poller import start_poller
 from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._lock_keeper import start_keeper
 from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
@@ -104,6 +105,7 @@ class BaseConnection(Generic[R]):
             self._saved_mode,
             is_alive=lambda: (connection := reference()) is not None and connection._is_usable(),
             start_keeper=start_keeper,
+            start_poller=start_poller,
         )
 
     def use_sqlite3_interface(self) -> None:

@@ -41,10 +41,10 @@ def _read_recent(
     """Read from the local file or from a node, if that has the writes that the read must see."""
     local = session.database.local
     if local is not None:
-        if options.allows_local and (snapshot is None or snapshot.access is not None):
-            found = read_local(session, local, query, options, snapshot)
+        if options.allows_local and snapshot is None:
+            found = read_local(session, local, query, options)
             if found is None and (yield from refresh_local(session, local, query)):
-                found = read_local(session, local, query, options, snapshot)
+                found = read_local(session, local, query, options)
             if found is not None:
                 return found
         options = options_after(session, options)

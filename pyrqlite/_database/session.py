@@ -139,6 +139,8 @@ class Session:
     is_alive: Callable[[], bool] = lambda: True
     # Makes sure that the locks of this process are kept between calls: see `_lock_keeper.py`.
     start_keeper: Callable[[Session], None] = lambda _: None
+    # The same for the freshness of a local file: see `_file_poller.py`.
+    start_poller: Callable[[Session], None] = lambda _: None
     # The connection is one of `pyrqlite.sqlite3` or of `sqlite+rqlite://`, in any mode.
     has_sqlite3_interface: bool = False
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.

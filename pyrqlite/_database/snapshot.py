@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from pyrqlite._database import versions
 from pyrqlite._database.dry_run import DryRun
-from pyrqlite._plan.access import Access
 from pyrqlite._protocol.messages import Answer, Item, Result
 from pyrqlite._transport.io import Flow
 
@@ -19,15 +18,11 @@ ItemSender = Callable[[Sequence[Item]], Flow[Answer | DryRun]]
 class Snapshot:
     """Statements that are run before a read, in the same snapshot, and their results. The first asks for the clock.
 
-    A local file may answer the query only if its `access` is given. Then `times` has the versions in the file.
     `answered` has the statements of the read itself, each with its result.
     """
 
     items: Sequence[Item] = ()
-    access: Access | None = None
-    fetches: Sequence[Item] = ()  # those of `items` that bring a whole row for the sandbox
     results: Sequence[Result] = ()
-    times: Mapping[str, int] | None = None
     answered: Sequence[tuple[Item, Result]] = ()
 
     def send(self, send: ItemSender, items: Sequence[Item]) -> Flow[Sequence[Result]]:

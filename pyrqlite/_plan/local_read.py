@@ -1,47 +1,77 @@
-"""Decide from its syntax whether the client's SQLite answers a query exactly as the server's does."""
+"""Decide whether the client's SQLite answers a query from a local file as the server's does."""
 
 from __future__ import annotations
 
-from pyrqlite._plan.packing.columns import EXACT, known_columns
+from collections.abc import Iterator, Sequence
+
+from pyrqlite._plan.alike import CLOCK_KEYWORDS, GUARDED_FUNCTIONS, check_alike
+from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._sql import tree
-from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 
-# Names and declared types.
-Columns = list[tuple[str, str]]
+_PATTERN_FUNCTIONS = words("glob like")
+# The file has to look at the values of each call of these.
+CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
+# Such tables differ between files that have the same rows.
+_INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 
 
-def plain_columns(statement: Statement, schema: Schema) -> Columns | None:
-    """Return the columns of a query if all are columns of tables, or constants; else None."""
+def local_text(statement: Statement, schema: Schema) -> str:
+    """Return the text that gives the server's rows in a file with this schema. Raises NeedsServer."""
     query = statement.tree
     if statement.locks or not isinstance(query, tree.Query):
-        return None
-    if any(map(_may_print_real, query.walk(tree.Expression))):
-        return None
-    found = known_columns(statement, schema)
-    if found is None:
-        return _all_columns(query, schema)
-    return None if EXACT in found.packings else found.described
+        raise NeedsServer("it is not a plain query")
+    for node in _with_definitions(query, schema):
+        check_alike(node)
+        if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.Call)):
+            raise NeedsServer("it reads the clock")
+        if node is not query and any(True for _ in _matched(node)):
+            raise NeedsServer("a view or a generated column has a pattern")
+    # In apsw's build no pattern matches a blob. The server takes it for a text.
+    edits = []
+    for each in _matched(query):
+        edits += Edit(each.start, each.start, "CAST("), Edit(each.stop, each.stop, " AS TEXT)")
+    return splice(statement.text, edits)
 
 
-def _may_print_real(expression: tree.Expression) -> bool:
-    """Return whether it may make a text of a REAL. Versions of SQLite write different digits."""
-    match expression:
-        case tree.Binary(operator="||") | tree.Cast():
-            return True
-        case tree.Literal(value=float()):  # if it is compared with a TEXT column
-            return True
-    return False
+def counts_table(statement: Statement) -> bool:
+    """Return whether a query may count all rows of a table. Nothing can interrupt that: it is one step."""
+    return any(
+        select.where is None and any(call.function == "count" for call in select.walk(tree.Call))
+        for select in statement.tree.walk(tree.Select)
+    )
 
 
-def _all_columns(query: tree.Query, schema: Schema) -> Columns | None:
-    """Return the columns of `SELECT * FROM table ...`, None for anything else."""
-    if query.with_ is not None:  # a common table may hide a table of the same name
-        return None
-    match query.select:
-        case tree.Select(
-            columns=[tree.Star()],
-            from_=tree.From([tree.Source(relation=tree.Table(name, arguments=None))]),
-        ) if table := schema.table(name.folded):
-            return [(column.name, column.declared_type.lower()) for column in table.columns]
-    return None
+def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
+    """Yield a query, its views and its generated columns. Raises NeedsServer for a table that is not ordinary."""
+    waiting: list[tree.Node] = [query]
+    seen: set[str] = set()
+    while waiting:
+        yield (node := waiting.pop())
+        common = {each.name.folded for each in node.walk(tree.CommonTable)}
+        for each in node.walk(tree.Table):
+            name = each.name.folded
+            table, view = schema.tables.get(name), schema.views.get(name)
+            is_ordinary = table.kind == "table" if table else bool(view) or name in common
+            if not is_ordinary or each.arguments or name.startswith(_INTERNAL):
+                raise NeedsServer(f"{name} is not an ordinary table")
+            if name not in seen and (table or view):
+                seen.add(name)
+                if view:
+                    waiting.append(view.definition)
+                elif table and any(column.generated for column in table.columns):
+                    waiting += [*table.definition.walk(tree.Generated)] or [table.definition]
+
+
+def _matched(root: tree.Node) -> Iterator[tree.Node]:
+    """Yield the patterns of LIKE and GLOB, and the values that are matched against them."""
+    for node in root.walk(tree.Expression):
+        operands: Sequence[tree.Node] = ()
+        if isinstance(node, tree.Like):
+            operands = node.operand, node.pattern
+        elif isinstance(node, tree.Call) and node.function in _PATTERN_FUNCTIONS:
+            operands = node.arguments[:2]
+        yield from operands

@@ -14,16 +14,21 @@ from pyrqlite._transport.io import Flow
 
 def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool = True) -> int:
     """Take the result of `versions.CLOCK`, and return its time."""
+    log.forget_file_reads()  # the next step rests on a node
     if clock.error is not None:  # there is no version table yet
         return 0
     [[time, version]] = clock.values
+    return take_time(session, log, time or 0, version, is_of_leader=is_of_leader)
+
+
+def take_time(session: Session, log: Log, time: int, version: int, *, is_of_leader: bool) -> int:
+    """Take the clock and the version of the schema that a node or a file has shown, and return that time."""
     check_version(session, version, is_of_leader=is_of_leader)
     # This is the only trace of DDL by a program without the driver.
     if version not in log.schema.versions and log.schema.add_version(version):
         log.read_set.doubt_all(only_repeatable=True)
-    found: int = time or 0
-    session.database.clock.record(found)
-    return found
+    session.database.clock.record(time)
+    return time
 
 
 def take_probe(

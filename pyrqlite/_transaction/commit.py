@@ -67,6 +67,8 @@ class Commit:
         Raises SerializationError if the transaction would read something else now; then nothing is applied.
         """
         log = self._log
+        if self._workspace is not None:
+            self._workspace.covers.read_options = None  # no last look would follow such a fetch
         if not log.writes:
             if self._has_doubts or not log.read_set.has_one_time:
                 yield from self._validate()
@@ -89,10 +91,8 @@ class Commit:
         """Return the steps that may be stale although no version says so, which would be a lost update."""
         log, read_set = self._log, self._log.read_set
         recently = _clock.now() - _MAX_UNCHECKED_SECONDS
-        # The refusal may be for a write that the node of a local file has missed. No probe would find that.
-        distrusts_file = bool(self.conflicts and read_set.in_file)
         is_old = read_set.began is not None and read_set.began < recently
-        if not (is_old or log.has_read_follower or distrusts_file):
+        if not (is_old or log.has_read_follower):
             return []
         # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
         steps = [
@@ -107,13 +107,12 @@ class Commit:
         ]
         if self._workspace is not None and any(step.is_local for step in steps):
             steps += self._workspace.covers.steps.values()
-        read_set.forget_file()
         return steps
 
     def _asserted(self, has_waited: bool) -> Flow[dict[Region, int]]:
         """Validate what is in doubt, and return the versions that the commit has to assert."""
         log = self._log
-        needs_look = has_waited or not self.conflicts or log.read_set.in_file
+        needs_look = has_waited or not self.conflicts
         steps, replays = self._last_look() if needs_look else [], needs_replay(log)
         if not (steps or replays or has_waited or self.conflicts or self._has_doubts):
             return log.asserted()

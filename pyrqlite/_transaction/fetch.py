@@ -201,9 +201,7 @@ def ask_follower(
 
     That is so unless reads with these options accept a follower, and it has all that this process knows of.
     """
-    local, clock = session.database.local, session.database.clock
-    if local is not None and options.allows_local and local.knows_clock():
-        options = options.replace(level="none")
+    clock = session.database.clock
     if options.read_kind.led:
         return None
     # Without `last_sent`, a client would conflict with its own last commit.

@@ -26,6 +26,7 @@ from pyrqlite._transaction.fetch import (
     unpack_covers,
 )
 from pyrqlite._transaction.kept_rows import KeptRows
+from pyrqlite._transaction.local_file import fetch_from_file
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import Reliance
 from pyrqlite._transaction.steps import CoverStep
@@ -55,7 +56,7 @@ class FetchedCovers:
         self.kept = KeptRows()
         self._refused: dict[Cover, str] = {}  # with the reason
         self.scale = 1  # of the limits for fetches
-        # The options of the running statement, if a follower may answer its fetches.
+        # The options of the running statement, if a follower or a local file may answer its fetches.
         self.read_options: CallOptions | None = None
         self._avoids_follower = False
         # A cover is from an earlier read, and nobody has asked since whether it has changed.
@@ -131,22 +132,29 @@ class FetchedCovers:
             covers = [each for each in dict.fromkeys(covers) if each not in steps]
         database, limits = session.database, limits_for(len(covers) or 1, self.scale)
         groups, fetches = fetch_items(self._layouts, covers, limits, database.capabilities)
-        probe = None if log.read_set.is_empty else log.read_set.probe()
-        items = [versions.CLOCK, *fetches, probe.item] if probe else [versions.CLOCK, *fetches]
-        results = None
-        if self.read_options is not None and covers and not self._avoids_follower:
-            results = yield from ask_follower(session, items, self.read_options)
-        is_of_leader = results is None
-        if results is not None:
-            log.mark_follower_read()
-        # Without a version table, the clock would fail the fetch too.
-        elif len(covers) == 1 and covers[0].columns and database.clock.latest:
-            results = (yield from send_as_one(partial(send_query, session), items)).results
+        options = None if self._avoids_follower else self.read_options
+        answer = None
+        if database.local is not None and options is not None and options.allows_local:
+            answer = yield from fetch_from_file(session, database.local, log, fetches, options)
+        if answer is not None:
+            time, found = answer[0], (yield from unpack_covers(groups, answer[1]))
         else:
-            results = (yield from send_query(session, items)).results
-        found = yield from unpack_covers(groups, results[1:])
-        answer = results[len(items) - 1] if probe else None
-        time = take_probe(session, log, results[0], probe, answer, is_of_leader=is_of_leader)
+            probe = None if log.read_set.is_empty else log.read_set.probe()
+            items = [versions.CLOCK, *fetches, probe.item] if probe else [versions.CLOCK, *fetches]
+            results = None
+            if options is not None and covers:
+                results = yield from ask_follower(session, items, options)
+            is_of_leader = results is None
+            if results is not None:
+                log.mark_follower_read()
+            # Without a version table, the clock would fail the fetch too.
+            elif len(covers) == 1 and covers[0].columns and database.clock.latest:
+                results = (yield from send_as_one(partial(send_query, session), items)).results
+            else:
+                results = (yield from send_query(session, items)).results
+            found = yield from unpack_covers(groups, results[1:])
+            probed = results[len(items) - 1] if probe else None
+            time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
         self.has_old_seed = False
         for cover, rows in found.items():
             if isinstance(rows, str):

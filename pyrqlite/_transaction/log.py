@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from pyrqlite._database.local.node_file import FileRead
 from pyrqlite._database.mode import Isolation
 from pyrqlite._plan.access import NO_ACCESS, ONLY_SCHEMA, Access
 from pyrqlite._plan.covers import Row
@@ -15,7 +17,7 @@ from pyrqlite._plan.provisional import ColumnName, provisional_columns
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.row_keys import SEQUENCES
 from pyrqlite._plan.sandbox_plan import Seed
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import Item, Rows
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._transaction.deferred_copies import DeferredCopies
 from pyrqlite._transaction.own_keys import GivenKeys, OwnKeys
@@ -47,6 +49,15 @@ class _Savepoint(NamedTuple):
     provisional: frozenset[ColumnName]
 
 
+@dataclass(slots=True)
+class FileReads:
+    """The queries that a local file has answered, their rows, and what it takes to run them again."""
+
+    reads: list[FileRead] = field(default_factory=list)
+    results: list[Rows] = field(default_factory=list)
+    cost: int = 0
+
+
 class Log:
     """What a transaction has done. It sends nothing, and only its own methods change it.
 
@@ -54,7 +65,7 @@ class Log:
     was told. The other fields let the commit show that without running them.
     """
 
-    def __init__(self, isolation: Isolation) -> None:
+    def __init__(self, isolation: Isolation, *, has_file: bool = False) -> None:
         self.isolation, self.is_serializable = isolation, isolation is _SERIALIZABLE
         # There is something to apply or to validate.
         self.has_used_data = False
@@ -72,8 +83,10 @@ class Log:
         self.changes_schema = False
         # All steps were ordinary, also those that do not count any more.
         self.is_ordinary = True
-        # A node that may lack a write has answered a read.
+        # A node or a file that may lack a write has answered a read.
         self.has_read_follower = False
+        # All that the steps rest on, as long as a local file has given that, and it is little.
+        self.file_reads = FileReads() if has_file else None
         # One of `writes` is neither DDL nor a write of rows.
         self.has_pragma = False
         # Whether all writes run with foreign keys off, and whether the commit then checks all of those.
@@ -106,7 +119,7 @@ class Log:
 
     def without_statements(self) -> Log:
         """Return a log with only the savepoints and settings of this one."""
-        log = Log(self.isolation)
+        log = Log(self.isolation, has_file=self.file_reads is not None)
         if self.checks_keys:
             log.check_keys_at_commit()
         for savepoint in self.savepoints:
@@ -124,6 +137,10 @@ class Log:
     def mark_follower_read(self) -> None:
         """Record that another node than the leader may have answered a read."""
         self.has_read_follower = True
+
+    def forget_file_reads(self) -> None:
+        """Record that a local file cannot show any more that all steps still hold."""
+        self.file_reads = None
 
     def keep_all(self) -> None:
         """Never drop a step: the sandbox follows them."""

@@ -14,6 +14,9 @@ from itertools import filterfalse
 
 from pyrqlite._database import versions
 from pyrqlite._database.dry_run import DryRun
+from pyrqlite._database.local.file_freshness import FileFreshness
+from pyrqlite._database.local.node_file import FileRead
+from pyrqlite._database.local.read import local_query, refresh_local
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.read import decode, read, read_plain, read_rows, send_read
 from pyrqlite._database.session import CallOptions, Outcome, Session
@@ -38,6 +41,7 @@ from pyrqlite._transaction.fetch import (
     fetched_rows,
     send_as_one,
 )
+from pyrqlite._transaction.local_file import as_result, ask_file
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import VersionProbe
 from pyrqlite._transaction.sandboxed import read_locally
@@ -115,7 +119,7 @@ class _Read:
                 frozenset(filterfalse(is_unspecified_rows, read_set))
             )
         if not self._log.has_changed(read_set):
-            outcome = yield from self._ask_server(options)
+            outcome = yield from self._read_stored(options)
             if outcome is not None:
                 return outcome
         if not self._is_logged:
@@ -128,27 +132,30 @@ class _Read:
             transaction.dry_runs.set_cause(prepared.original.text, reason, self._access)
         return (yield from self._in_dry_run(options))
 
-    def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
+    def _read_stored(self, options: CallOptions) -> Flow[Outcome | None]:
         """Return the rows of a plain read; None if that could miss a write of the transaction."""
-        session, log, access, snapshot = (
-            self._session,
-            self._log,
-            self._access,
-            self._new_snapshot(),
-        )
-        sent, probe = _before_stored(session, self._transaction, options, snapshot)
-        try:
+        session, log, access = self._session, self._log, self._access
+        local, outcome = session.database.local, None
+        if local is not None and options.allows_local and self._transaction.accepts_file():
+            query, snapshot = self._query, Snapshot()
+            outcome = self._ask_file(local, query, options, snapshot)
+            if outcome is None and (yield from refresh_local(session, local, query)):
+                outcome = self._ask_file(local, query, options, snapshot)
+        if outcome is None:
+            snapshot = self._new_snapshot()
+            sent, probe = _before_stored(session, self._transaction, options, snapshot)
             try:
-                outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
-                outcome = outcome or (yield from read(session, self._query, sent, snapshot))
-            finally:
-                _after_stored(session, log, sent, snapshot, probe)
-        except DatabaseError as error:
-            # The transaction may have replaced the value that the query fails for.
-            if snapshot.answered and log.has_changed(access.wide):
-                return None
-            self._add_error(error, snapshot, follows_writes=False)
-            raise
+                try:
+                    outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
+                    outcome = outcome or (yield from read(session, self._query, sent, snapshot))
+                finally:
+                    _after_stored(session, log, sent, snapshot, probe)
+            except DatabaseError as error:
+                # The transaction may have replaced the value that the query fails for.
+                if snapshot.answered and log.has_changed(access.wide):
+                    return None
+                self._add_error(error, snapshot, follows_writes=False)
+                raise
         if self._keys is not None and log.writes:
             met = access.with_keys(snapshot.results[self._keys].check().values)
             if log.has_changed(met):
@@ -158,6 +165,31 @@ class _Read:
             if self._seed is not None:
                 self._sow(self._seed, outcome, snapshot, step)
         return outcome
+
+    def _ask_file(
+        self, local: FileFreshness, query: Query, options: CallOptions, snapshot: Snapshot
+    ) -> Outcome | None:
+        """Return the rows from a local file, and fill in the snapshot; None if a node has to answer."""
+        session, access, plan = self._session, self._access, self._prepared.completed
+        # The commit has to be able to run it again.
+        if (
+            plan.is_volatile
+            or (plan.calls.all and not options.freeze)
+            or ANYTHING in access.read_set
+        ):
+            return None
+        if (planned := local_query(session, local, query)) is None or local.file is None:
+            return None
+        reads: list[FileRead] = [(planned, query.values)]
+        if access.keys is not None:
+            reads.append(local.file.read_of(access.keys))
+        needs_one_time = self._transaction.needs_one_time()
+        answer = ask_file(session, local, self._log, reads, options, needs_one_time=needs_one_time)
+        if answer is None:
+            return None
+        rows, *keys = answer.results
+        snapshot.results = [*map(as_result, ([answer.state[1:]], *keys))]
+        return Outcome(planned.columns, rows, len(rows))
 
     def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
         prepared = self._prepared
@@ -184,21 +216,13 @@ class _Read:
         log, database, seed = self._log, self._session.database, self._seed
         if not (self._is_logged or (self._keys is not None and log.writes)):
             return Snapshot()
-        allows_local = (
-            database.local is not None
-            and log.is_serializable
-            and not log.writes
-            and not self._transaction.lock.is_taken  # else it must see the last holder's writes
-            and ANYTHING not in self._access.read_set
-        )
-        access = self._access if allows_local else None
         if seed is not None and seed.row is None:
             self._cover = seed.scan.only_cover(self._prepared.given[0])
         if seed is None or self._cover is None:
-            return Snapshot(self._lead, access)
+            return Snapshot(self._lead)
         fetch = fetch_item(seed.scan.layout, self._cover, IN_PASSING, database.capabilities)
         self._row = self._add(fetch)
-        return Snapshot(self._lead, access, (fetch,))
+        return Snapshot(self._lead)
 
     def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
         """Return the result as a part of the fetched row; None if the server has to run the query too."""
@@ -278,8 +302,6 @@ class _Read:
         )
         keys = results[self._keys].values if results and self._keys is not None else ()
         log.add_read(step, keys, is_partial=not (log.is_serializable or self._is_whole()))
-        if snapshot.times is not None:
-            log.read_set.add_file_versions(snapshot.times)
         return step
 
     def _is_whole(self) -> bool:
@@ -318,7 +340,6 @@ def _after_stored(
     if is_answered and not options.read_kind.led:
         log.mark_follower_read()
     if snapshot.items and results:
-        # A local file answers no probe.
         probed = results[len(snapshot.items) - 1] if is_answered and probe else None
         is_of_leader = is_answered and options.read_kind is _AT_LEADER
         take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)

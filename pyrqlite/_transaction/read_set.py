@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from pyrqlite import _clock
@@ -58,8 +58,6 @@ class ReadSet:
         self.latest = 0
         # When the first result was shown, by `_clock.now`.
         self.began: float | None = None
-        # The versions that a local file has shown. Its node may have missed a write, and have a later clock.
-        self.in_file: dict[Region, int] = {}
         self._regions: set[Region] = set()
         # The steps of each region. Few transactions need that, so it is made when one does.
         self._indexed: dict[Region, dict[Step, Reliance]] = {}
@@ -81,6 +79,18 @@ class ReadSet:
     def has_one_time(self) -> bool:
         """Whether no result is later than `time`."""
         return self.time is None or self.time >= self.latest
+
+    def holds_at(self, time: int) -> bool:
+        """Return whether a probe at this time would find nothing new."""
+        return not self._regions or (
+            self.time in (None, time)
+            and self.latest <= time
+            and self._assumed_since in (None, time)
+        )
+
+    def move_to(self, time: int) -> None:
+        """Record that all steps have the same results at this later time."""
+        self.time = self.latest = time
 
     def _index(self) -> dict[Region, dict[Step, Reliance]]:
         """Return the steps of each region."""
@@ -140,16 +150,6 @@ class ReadSet:
         readers = self._index()
         return [region for region in regions if step not in readers.get(region, ())]
 
-    def add_file_versions(self, times: Mapping[str, int]) -> None:
-        """Have the commit assert the versions that a local file has shown."""
-        for name, version in times.items():
-            if name != ANYTHING:
-                self.in_file.setdefault(Region(name), version)
-
-    def forget_file(self) -> None:
-        """Record that the reads of a local file run again at the leader."""
-        self.in_file = {}
-
     def merge(self, step: Step) -> None:
         """Let one step have the regions of all, which are then not kept."""
         step.time, alone = self.time or 0, {step: SHOWN}
@@ -163,7 +163,7 @@ class ReadSet:
             regions = self._with_whole_tables(regions)
         if len(regions) > _MOST_ASSERTED and not is_exact:
             regions = {ANYTHING, EVERYTHING}
-        return dict.fromkeys(regions, self.time or 0) | self.in_file
+        return dict.fromkeys(regions, self.time or 0)
 
     def _with_whole_tables(self, regions: set[Region]) -> set[Region]:
         """Return the regions with a whole table in place of the many that its covers have."""

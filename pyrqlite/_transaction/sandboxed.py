@@ -47,6 +47,7 @@ def read_locally(
     step = _local_step(prepared, access, Binding(plan, prepared.rows))
     # Who has waited for a lock has to see what its last holder has written.
     if not log.is_serializable or (prepared.original.locks and workspace.covers.steps):
+        workspace.covers.read_options = None
         yield from workspace.covers.fetch()
     attempt = yield from _run(transaction, workspace, step, options)
     if log.is_serializable:

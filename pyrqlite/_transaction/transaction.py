@@ -93,7 +93,7 @@ class Transaction:
         self.error: Exception | None = None
         # How often its commit has met something newer.
         self.conflicts = 0
-        self.log = Log(isolation)
+        self.log = Log(isolation, has_file=session.database.local is not None)
         # What gives results without the server, from the first write on.
         self.workspace: Workspace | None = None
         self.lock = Lock(session)
@@ -335,20 +335,30 @@ class Transaction:
         """
         return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
 
-    def accepts_follower(self) -> bool:
-        """Return whether writes may run on a follower's rows. The commit validates them, and may conflict."""
+    def accepts_file(self) -> bool:
+        """Return whether a local file may answer reads. The commit validates them, and may conflict."""
         return (
             self.log.is_serializable
             and not self.lock.tickets  # else it must see the last holder's writes
+            and not self._session.has_conflicted
+        )
+
+    def accepts_follower(self) -> bool:
+        """Return whether writes may run on the rows of a follower or of a local file, in the same way."""
+        return (
+            self.log.is_serializable
+            and not self.lock.tickets
             and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
         )
 
+    def needs_one_time(self) -> bool:
+        """Return whether a read has to show that the earlier steps still hold."""
+        has_covers = self.workspace is not None and bool(self.workspace.covers.steps)
+        return has_covers or (self.shows_one_state() and not self.log.read_set.is_empty)
+
     def probe(self) -> VersionProbe | None:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
-        read_set = self.log.read_set
-        has_covers = self.workspace is not None and self.workspace.covers.steps
-        is_useful = has_covers or (not read_set.is_empty and self.shows_one_state())
-        return read_set.probe() if is_useful else None
+        return self.log.read_set.probe() if self.needs_one_time() else None
 
     def check_consistent(self, reliance: Reliance = Reliance.SHOWN) -> Flow[None]:
         """Raise SerializationError if what was read was never the state of the database."""

@@ -27,6 +27,7 @@ def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """On a busy machine no time ends either, so that the file answers whatever it can."""
     monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e6)
     monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
+    monkeypatch.setattr(node_file, "_MOST_SECONDS_IN_LOOP", 1e6)
     monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)  # tests share the file of a node
     monkeypatch.setattr(local_read, "_SECONDS", 60.0)
     fake_clock.be_fast()

@@ -15,6 +15,7 @@ from pyrqlite._database.local import file_freshness, node_file
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.transactions.clients import Connect, counting, query
 
+AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
 BY_KEY = "SELECT id, name, size, data, day, flag FROM t WHERE id = ?"
 
 
@@ -125,7 +126,7 @@ def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
     clock = connection.session.database.clock
     before = clock.latest
-    assert query(connection, "SELECT count(*) FROM t") == [(1,)]
+    assert query(connection, AT_NODE) == [(1,)]
     assert clock.latest > before
 
 
@@ -149,7 +150,7 @@ def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> No
     query(connection, BY_KEY, 1)
     sent = counting(connection)
     connection.session.database.clock.record(2**60)
-    assert query(connection, "SELECT count(*) FROM t") == [(1,)]
+    assert query(connection, AT_NODE) == [(1,)]
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
 
 
@@ -159,11 +160,11 @@ def test_after_the_file_is_lost(connect: Connect, path: str) -> None:
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
-    query(connection, "SELECT count(*) FROM t")
+    query(connection, AT_NODE)
     file = connection.session.database.local.file  # type: ignore[union-attr]
     assert file is not None
     file.close()
-    query(connection, "SELECT count(*) FROM t")
+    query(connection, AT_NODE)
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
 
 

@@ -18,6 +18,7 @@ from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
 world = one_world
+AT_NODE = "SELECT sqlite_version()"
 READ = "SELECT name FROM t WHERE id = 1"
 WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
 
@@ -105,7 +106,7 @@ def test_writes_of_others(
     connect().execute(WRITE)
     assert query(late, READ) == [("file",)]
     if cause == "an answer":
-        late.execute("SELECT count(*) FROM t")
+        late.execute(AT_NODE)
     elif cause == "an opening":
         reopen(late)
     else:
@@ -131,7 +132,7 @@ def test_only_the_clock_of_the_own_cluster_counts(
     late: Connection, copy: apsw.Connection, is_own: bool
 ) -> None:
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
-    late.execute("SELECT count(*) FROM t")
+    late.execute(AT_NODE)
     assert (late.session.database.clock.latest == 1 << 60) is is_own
 
 

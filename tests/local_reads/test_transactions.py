@@ -1,4 +1,4 @@
-"""Serializable transactions whose reads before the first write come from a real node's file."""
+"""Serializable transactions whose reads and fetches come from a real node's file."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def local(connect: Connect, path: str) -> Connection:
     return connection
 
 
-def test_reads_and_one_change_are_one_request(local: Connection) -> None:
+def test_reads_and_one_change_are_two_requests(local: Connection) -> None:
     sent = counting(local)
     for _ in range(3):
         names = [query(local, BY_KEY, i) for i in range(20)]
         local.execute("UPDATE t SET name = ? WHERE id = 7", (f"{names[7]}",))
         local.commit()
-    assert sent.paths == ["/db/execute"] * 3
+    assert sent.paths == ["/db/query", "/db/execute"] * 3
 
 
 def test_they_are_validated(local: Connection, connect: Connect) -> None:
@@ -69,7 +69,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
     local.execute("INSERT INTO line VALUES (101, 1, 0)")
     transaction = local.session.transaction
     assert transaction is not None
-    assert transaction.log.read_set.in_file, sent.paths
+    assert transaction.log.has_read_follower, sent.paths
     local.commit()
     assert transaction.conflicts == 0
     for change in ("UPDATE line SET n = 1 WHERE id = 4", "INSERT INTO line VALUES (100, 0, 0)"):
@@ -88,7 +88,6 @@ def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) 
     assert transaction is not None
     read_set = transaction.log.read_set
     [seen] = read_set.steps(Reliance.SHOWN)
-    assert read_set.in_file
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     seen.time = read_set.time = 2**62
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
@@ -96,12 +95,12 @@ def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) 
         local.commit()
 
 
-def test_reads_after_a_write_ask_the_leader(local: Connection) -> None:
-    local.execute("UPDATE t SET name = 'c' WHERE id = 2")
+def test_reads_after_a_write_send_nothing(local: Connection) -> None:
     sent = counting(local)
+    local.execute("UPDATE t SET name = 'c' WHERE id = 2")
     assert query(local, BY_KEY, 1) == [("a",)]
-    assert sent.paths == ["/db/query"]
     assert query(local, BY_KEY, 2) == [("c",)]
+    assert sent.paths == []
     local.commit()
 
 

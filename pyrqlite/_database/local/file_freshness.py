@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from time import monotonic
 from typing import Any
 
@@ -19,15 +20,15 @@ class FileFreshness:
     """How fresh a node's file has to be to answer reads, for the connections of one database.
 
     The file answers reads once its clock has reached the latest time that this process knows: that of its own
-    writes, of every answer of the leader, and what the leader says when it is asked. It is asked each second, after
-    each opening of the file (a node that has restarted shows older rows for a while), and after a write whose time
-    is not known.
+    writes, of every answer of the leader, and what the leader says when it is asked. While the file is in use, a
+    thread asks (`_file_poller.py`). A read has to ask after each opening of the file (a node that has restarted
+    shows older rows for a while), and after a write whose time is not known.
     """
 
     _lock: Any
 
     def __init__(self, path: str) -> None:
-        with_lock(self)
+        with_lock(self, FileFreshness.retire_poller)
         self._path = path
         self.file: NodeFile | None = None
         # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
@@ -35,6 +36,10 @@ class FileFreshness:
         self._unseen_writes = 0
         self._asked_in = (0, 0)
         self._valid_until = self._retry_at = 0.0
+        # A read has wanted the file since the poller has last looked.
+        self.is_used = False
+        self._has_poller = False
+        self.closed = threading.Event()
         if path != "auto":
             self.open(path)
         _in_use.add(self)
@@ -51,8 +56,24 @@ class FileFreshness:
     def close(self) -> None:
         """Release the file."""
         _in_use.discard(self)
+        self.closed.set()
         if self.file is not None:
             node_file.release(self.file)
+
+    def claim_poller(self) -> bool:
+        """Return whether the caller has to start the thread that keeps the file fresh."""
+        with self._lock:
+            had_poller, self._has_poller = self._has_poller, True
+        return not had_poller
+
+    def retire_poller(self) -> None:
+        """Record that there is no such thread."""
+        self._has_poller = False
+
+    @property
+    def poll_seconds(self) -> float:
+        """The time from the start of one poll to that of the next. The rest of the second is for its answer."""
+        return 0.4 * CLOCK_SECONDS
 
     @property
     def state(self) -> tuple[int, int]:
@@ -74,8 +95,11 @@ class FileFreshness:
 
     def record_clock(self, state: tuple[int, int], asked_at: float, database: int) -> None:
         """Record that the leader was asked for its clock at this time by monotonic(), in this `state`."""
-        self.database, self._asked_in = database, state
-        self._valid_until, self._retry_at = asked_at + CLOCK_SECONDS, 0.0
+        with self._lock:
+            if asked_at + CLOCK_SECONDS >= self._valid_until:  # else a later question was faster
+                self.database, self._asked_in = database, state
+                self._valid_until = asked_at + CLOCK_SECONDS
+            self._retry_at = 0.0
 
     def record_write(self, *, knows_time: bool) -> None:
         """Record that this process has written something. The other users of the file never know at what time."""

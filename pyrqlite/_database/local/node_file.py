@@ -12,66 +12,86 @@ rqlite allows that, but a careless reader gets wrong rows, or makes the node los
     closed before a fork                           the child would release the locks of its parent
     after each read the files are still the same   a node that restarts replaces the index of the WAL, and an
                                                    old connection returns wrong rows without an error
-    a read ends after 50 ms                        while one runs, the node can make no snapshot
-    only plain columns, found by an index          versions of SQLite differ in what functions return
+    a read ends after 50 ms, in an event loop 5    while one runs, the node can make no snapshot
+    only what both SQLites do alike                versions of SQLite differ in what functions return
+
+Another kind of file overrides `_read_state`, `times` and `_files`. Nothing else here uses the driver's tables.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
+from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from pyrqlite._database import versions
 from pyrqlite._forks import before_fork, with_lock
-from pyrqlite._plan.access import Access
-from pyrqlite._plan.local_read import Columns, plain_columns
-from pyrqlite._plan.overrides import operations_in, used_override
+from pyrqlite._plan.alike import is_call_alike, reads_clock
+from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.local_read import CHECKED_FUNCTIONS, counts_table, local_text
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING
-from pyrqlite._protocol.messages import Item, Result, Rows
+from pyrqlite._protocol.messages import Item, Rows
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import Query, Statement
 from pyrqlite.errors import InterfaceError
+from pyrqlite.types import Value
 
 if TYPE_CHECKING:
     import apsw  # it is large, so it is imported when a file is read
 
 T = TypeVar("T")
+# Names and declared types.
+Columns = list[tuple[str, str]]
 
-_MOST_SECONDS = 0.05
+_MOST_SECONDS, _MOST_SECONDS_IN_LOOP = 0.05, 0.005
 _PAUSE_SECONDS = 0.05
-# For so long the nodes answer a query that took too long.
+# For so long the nodes answer a query that took too long, or had values that only they can compute with.
 _SLOW_SECONDS = 10.0
 _MOST_PLANS = 2048
 # How many steps of SQLite's machine run between two looks at the time.
 _STEPS = 2000
 
 
+class FileState(NamedTuple):
+    """Which state of which cluster a file shows."""
+
+    database: int  # its random number
+    time: int  # by the clock of the version table
+    schema_version: int  # as a node counts it
+
+
+_NO_STATE = FileState(0, 0, 0)
+
+
 @dataclass(slots=True)
-class LeaderState:
-    """What a cluster's leader has said: the random number of its database, and the latest time that matters."""
+class FileQuery:
+    """A query as the file runs it. It is only for the `generation` of the file that it was made in."""
 
-    database: int
-    time: int
-
-
-@dataclass(slots=True)
-class FileRows:
-    """The rows of a query and its columns.
-
-    For a transaction also the `times` of all names that they depend on, and the `results` that a node would return
-    for the clock, the query `Access.keys` and the fetches.
-    """
-
+    text: str
+    generation: int
     columns: Columns
-    rows: Rows
-    times: Mapping[str, int] | None = None
-    results: Sequence[Result] = ()
+    plan: ReadPlan | None = None  # of the program's query, by the schema of the file
+    counts_table: bool = False
+    paused_until: float = 0.0  # by monotonic()
+
+
+# A query and its values.
+FileRead = tuple[FileQuery, Sequence[Value]]
+
+
+class FileAnswer(NamedTuple):
+    """The rows of several queries, all from one snapshot."""
+
+    state: FileState
+    results: list[Rows]
+    steps: int  # about so many of SQLite's machine
 
 
 @dataclass(slots=True)
@@ -79,7 +99,7 @@ class _Verdict:
     """Whether the file can answer a query. It is filled in under the lock, and read without it."""
 
     is_made: bool = False
-    columns: Columns | None = None  # None if it cannot
+    query: FileQuery | None = None  # None if it cannot
 
 
 class NodeFile:
@@ -94,95 +114,53 @@ class NodeFile:
         # How often it was opened or closed, and how many reads it has answered.
         self.generation = self.answers = 0
         self._verdict = lru_cache(_MOST_PLANS)(lambda text: _Verdict())
-        self._slow_until: dict[str, float] = {}
         self._connection: apsw.Connection | None = None
         self._identity: tuple[int, ...] = ()
-        self._schema: Schema | None = None
-        self._accesses: list[tuple[Any, ...]] = []
-        self._seen = LeaderState(0, 0)
-        self._retry_at = self._until = 0.0
+        self._schema = Schema(0, False, {}, {}, {})
+        self._has_compiled = False
+        # The last state that was read, and SQLite's count of changes by then.
+        self._state, self._data_version = _NO_STATE, -1
+        self._retry_at = 0.0
+        # When the running read has to end; 0 before the first look at the time. And how often it has looked.
+        self._until, self._ticks = 0.0, 0
         with_lock(self, NodeFile.close)  # it is still open if the fork has not run `_before_fork`
 
-    def columns_of(self, query: Query) -> Columns | None:
-        """Return the columns of a query; None if the file cannot answer it, now or ever."""
+    # Reads. Each returns None if a node has to answer.
+
+    def query_for(self, query: Query) -> FileQuery | None:
+        """Return the form in which the file runs a query of the program."""
         if query.statement is not query.original:
             return None  # it has values or functions that only the server understands
-        for value in query.values:
-            if type(value) is float:
-                return None  # a comparison with a TEXT column makes a text of it
-        return self._verdict(query.original.text).columns or self._run(
-            self._find_columns, query, opens=True
+        found = self._verdict(query.original.text).query or self._run(
+            self._find_query, query.original, opens=True
         )
-
-    def may_use(self, query: Query, overridden: frozenset[str]) -> bool:
-        """Return whether a query may depend on one of these functions and collations."""
-        schema = self._schema
-        return schema is None or bool(
-            used_override(ReadPlan.of(query.original, schema), overridden)
-        )
-
-    def read(
-        self,
-        query: Query,
-        columns: Columns,
-        known: LeaderState,
-        access: Access | None = None,
-        fetches: Sequence[Item] = (),
-    ) -> FileRows | None:
-        """Return the rows of a query with these `columns_of`; None if the file is older than what is known.
-
-        For a transaction, `access` is that of the query, and `fetches` are run in the same snapshot.
-        """
-        found = self._run(self._read, query, columns, known, access, fetches)
-        self.answers += found is not None
+        if found is not None and found.paused_until and monotonic() < found.paused_until:
+            return None
         return found
 
-    def _read(
-        self,
-        connection: apsw.Connection,
-        query: Query,
-        columns: Columns,
-        known: LeaderState,
-        access: Access | None,
-        fetches: Sequence[Item],
-    ) -> FileRows | None:
-        if self._seen.time < known.time or self._seen.database != known.database:
-            self._seen = LeaderState(*connection.execute(versions.DATABASE_AND_CLOCK).get)
-            if self._seen.time < known.time or self._seen.database != known.database:
-                return None
-        if self._verdict(query.original.text).columns is not columns:
-            return None  # another thread has opened the file again, perhaps with a new schema
-        if access is None:
-            return FileRows(columns, self._rows(connection, query))
-        return self._read_in(connection, query, columns, access, fetches)
+    def read_of(self, item: Item) -> FileRead:
+        """Return a query of the driver for `read_together`."""
+        text, *values = [item] if isinstance(item, str) else item
+        return FileQuery(text, self.generation, []), values
 
-    def _read_in(
-        self,
-        connection: apsw.Connection,
-        query: Query,
-        columns: Columns,
-        access: Access,
-        fetches: Sequence[Item],
-    ) -> FileRows:
-        """Return the rows and what they depend on, from one snapshot.
+    def read(
+        self, query: FileQuery, values: Sequence[Value], database: int, time: int
+    ) -> Rows | None:
+        """Return the rows of a query, if the file is of this database and has reached this time."""
+        return self._run(self._read, query, values, database, time)
 
-        Each name has its own time: a node that has missed a write may show a later clock nevertheless.
-        """
-        connection.execute("BEGIN")
-        rows = self._rows(connection, query)
-        reads, results = access.read_set, []
-        if access.keys is not None:
-            keys = _execute(connection, access.keys)
-            reads = access.with_keys(keys)
-            results.append(_result(keys))
-        results += [_result(_execute(connection, fetch)) for fetch in fetches]
-        times = dict(_execute(connection, versions.times_of([*reads, EVERYTHING, ANYTHING])))
-        clock = [times[ANYTHING], connection.execute("PRAGMA schema_version").get]
-        connection.execute("COMMIT")
-        return FileRows(columns, rows, times, [_result([clock]), *results])
+    def read_together(
+        self, reads: Sequence[FileRead], database: int, time: int
+    ) -> FileAnswer | None:
+        """Do the same for several queries, and tell the state that they show."""
+        return self._run(self._read_together, reads, database, time)
+
+    def state(self) -> FileState | None:
+        """Return the state that the file shows now."""
+        return self._run(self._look)
 
     def version(self) -> tuple[int, int] | None:
-        """Return what is different after each commit; None if the file cannot be read now."""
+        """Return what is different after each commit. This opens the file."""
         return self._run(
             lambda connection: (
                 self.generation,
@@ -192,38 +170,136 @@ class NodeFile:
         )
 
     def times(self, names: Iterable[str]) -> dict[str, int] | None:
-        """Return the times of these names; None if the file cannot be read now."""
-        return self._run(lambda connection: dict(_execute(connection, versions.times_of([*names]))))
+        """Return the versions of these regions."""
+        query, values = self.read_of(versions.times_of([*names]))
+        return self._run(lambda connection: dict(self._rows(connection, query, values)))
+
+    def _read_state(self, connection: apsw.Connection) -> FileState:
+        """Return the state of the file, by one query."""
+        database, time = connection.execute(versions.DATABASE_AND_CLOCK).get
+        return FileState(database, time, self._schema.version)
+
+    def _look(self, connection: apsw.Connection) -> FileState:
+        self._state = self._read_state(connection)
+        self._data_version = connection.data_version()
+        return self._state
+
+    def _read(
+        self,
+        connection: apsw.Connection,
+        query: FileQuery,
+        values: Sequence[Value],
+        database: int,
+        time: int,
+    ) -> Rows | None:
+        state = self._state
+        if state.time < time or state.database != database:
+            state = self._look(connection)
+            if state.time < time or state.database != database:
+                return None
+        rows = self._rows(connection, query, values)
+        self.answers += 1
+        return rows
+
+    def _read_together(
+        self, connection: apsw.Connection, reads: Sequence[FileRead], database: int, time: int
+    ) -> FileAnswer | None:
+        state, results = self._state, None
+        # Most reads find the file as it was, and that shows without a transaction and a query for the state.
+        if reads and state.time >= time and state.database == database:
+            results = [self._rows(connection, query, values) for query, values in reads]
+        if results is None or connection.data_version() != self._data_version:
+            connection.execute("BEGIN")
+            state, results = self._look(connection), None
+            if state.time >= time and state.database == database:
+                self._until = 0.0
+                results = [self._rows(connection, query, values) for query, values in reads]
+            connection.execute("COMMIT")
+        if results is None:
+            return None
+        self.answers += 1
+        return FileAnswer(state, results, self._ticks * _STEPS)
+
+    def _rows(self, connection: apsw.Connection, query: FileQuery, values: Sequence[Value]) -> Rows:
+        if query.generation != self.generation:
+            raise NeedsServer("another thread has opened the file again, perhaps with a new schema")
+        if query.counts_table:
+            self._is_late()
+        try:
+            rows: Rows = connection.execute(query.text, values).fetchall()
+        except Exception as error:
+            if isinstance(error, NeedsServer) or self._is_late():
+                query.paused_until = monotonic() + _SLOW_SECONDS
+            raise
+        if query.counts_table and self._is_late():
+            query.paused_until = monotonic() + _SLOW_SECONDS
+        return rows
+
+    def _is_late(self) -> bool:
+        """Return whether the running read has to end. Its time counts from the first call."""
+        now = monotonic()
+        self._until = self._until or now + _most_seconds()
+        return now > self._until
+
+    def _on_tick(self) -> bool:
+        self._ticks += 1
+        return self._is_late()
+
+    def _find_query(self, connection: apsw.Connection, statement: Statement) -> FileQuery | None:
+        self._check_schema(connection)  # a table that was missing may be there now
+        verdict = self._verdict(statement.text)
+        if not verdict.is_made:
+            verdict.is_made = True
+            verdict.query = FileQuery(
+                local_text(statement, self._schema),
+                self.generation,
+                _columns_of(connection, statement),
+                ReadPlan(statement, self._schema),
+                counts_table(statement),
+            )
+        return verdict.query
+
+    # The connection
 
     def _run(
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
     ) -> T | None:
-        """Return `work(connection, *arguments)`; None if there is no connection.
+        """Return `work(connection, *arguments)`; None if there is no connection, or a query fails.
 
-        After any error the file is closed, and not opened again for 50 ms.
+        After any other error the file is closed, and not opened again for 50 ms.
         """
-        import apsw
-
-        with self._lock:
+        lock = self._lock
+        if not (lock.acquire(False) or lock.acquire(timeout=_most_seconds())):
+            return None
+        try:
+            connection = self._connection
+            if connection is None:
+                if not opens or not self.users or monotonic() < self._retry_at:
+                    return None
+                connection = self._open()
+            self._until, self._ticks = 0.0, 0
             try:
-                if self._connection is None:
-                    if not opens or not self.users or monotonic() < self._retry_at:
-                        return None
-                    self._open()
-                self._until = monotonic() + _MOST_SECONDS
-                result = work(self._connection, *arguments)
-                if self._files() != self._identity:
-                    raise OSError("the node was restarted")
-            except (apsw.Error, OSError, InterfaceError, UnicodeError):
-                self.close()
-                self._retry_at = monotonic() + _PAUSE_SECONDS
-                return None
-            except BaseException:  # an interrupt must not leave a transaction open
-                self.close()
-                raise
-            return result
+                result = work(connection, *arguments)
+            except _errors_of_queries():  # the server has to say what is wrong
+                result, self._until = None, inf
+                if connection.in_transaction:
+                    connection.execute("ROLLBACK")
+            if self._has_compiled:
+                self._check_schema(connection)
+            if self._files() != self._identity:
+                raise OSError("the node was restarted")
+        except _errors_of_files():
+            self.close()
+            self._retry_at = monotonic() + _PAUSE_SECONDS
+            return None
+        except BaseException:  # an interrupt must not leave a transaction open
+            self.close()
+            raise
+        finally:
+            lock.release()
+        return result
 
-    def _open(self) -> None:
+    def _open(self) -> apsw.Connection:
         import apsw
 
         check_access(self.path)
@@ -231,16 +307,30 @@ class NodeFile:
         os.stat(f"{self.path}-wal")
         self._connection = connection = apsw.Connection(self.path, apsw.SQLITE_OPEN_READONLY)
         self.generation += 1
-        connection.execute("PRAGMA query_only = 1")
-        connection.set_progress_handler(lambda: monotonic() > self._until, _STEPS)
-        # It is called when SQLite compiles a statement, as it does again after the schema has changed.
-        connection.set_authorizer(self._record_access)
+        connection.execute("PRAGMA query_only = 1; BEGIN")
+        texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
+        connection.execute("COMMIT")
+        self._schema = schema_from_rows(texts, self._schema)
+        plain = apsw.Connection(":memory:")
+        for name in CHECKED_FUNCTIONS:
+            connection.create_scalar_function(name, partial(_call, plain, name), deterministic=True)
+        connection.set_progress_handler(self._on_tick, _STEPS)
+        connection.set_authorizer(self._on_compile)
+        return connection
 
-    def _record_access(self, *access: Any) -> int:
-        self._accesses.append(access)
+    def _on_compile(self, *_: object) -> int:
+        """Record that SQLite compiles a statement, as it does again after the schema has changed."""
+        self._has_compiled = True
         return 0  # SQLITE_OK
 
+    def _check_schema(self, connection: apsw.Connection) -> None:
+        self._until = inf
+        if connection.execute("PRAGMA schema_version").get != self._schema.version:
+            raise OSError("the schema has changed, and perhaps the columns of the query")
+        self._has_compiled = False
+
     def _files(self) -> tuple[int, ...]:
+        """Return what is different once the files were replaced."""
         file, index = os.stat(self._paths[0]), os.stat(self._paths[1])
         return file.st_dev, file.st_ino, index.st_ino
 
@@ -248,91 +338,59 @@ class NodeFile:
         """Close the connection. The next read opens it again."""
         with self._lock:
             connection, self._connection = self._connection, None
-            self._schema, self._seen = None, LeaderState(0, 0)
+            self._state, self._data_version = _NO_STATE, -1
             self._verdict.cache_clear()
             if connection is not None:
                 self.generation += 1
                 connection.close()
 
-    def _rows(self, connection: apsw.Connection, query: Query) -> Rows:
-        self._accesses.clear()
-        statement = query.original
-        try:
-            rows = connection.execute(statement.text, query.values).fetchall()
-        except Exception:
-            now = monotonic()
-            if now > self._until:
-                self._slow_until = {text: at for text, at in self._slow_until.items() if at > now}
-                self._slow_until[statement.text] = now + _SLOW_SECONDS
-            raise
-        if self._accesses:  # SQLite has compiled it
-            self._check_schema(connection)
-        return rows
 
-    def _check_schema(self, connection: apsw.Connection) -> None:
-        version = connection.execute("PRAGMA schema_version").get
-        if self._schema is None or self._schema.version != version:
-            raise OSError("the schema has changed, and perhaps the columns of the query")
+def _errors_of_queries() -> tuple[type[Exception], ...]:
+    import apsw
 
-    def _find_columns(self, connection: apsw.Connection, query: Query) -> Columns | None:
-        if monotonic() < self._slow_until.get(query.original.text, 0.0):
-            return None
-        if self._schema is None:
-            connection.execute("BEGIN")
-            texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
-            connection.execute("COMMIT")
-            self._schema = schema_from_rows(texts)
-        self._check_schema(connection)  # a table or an index that was missing may be there now
-        verdict = self._verdict(query.original.text)
-        if not verdict.is_made:
-            columns = plain_columns(query.original, self._schema)
-            if columns is not None and self._uses_indexes(connection, query, self._schema):
-                verdict.columns = columns
-            verdict.is_made = True
-        return verdict.columns
-
-    def _uses_indexes(self, connection: apsw.Connection, query: Query, schema: Schema) -> bool:
-        """Return whether a query only reads ordinary tables, by their indexes, and calls no function."""
-        import apsw
-
-        self._accesses.clear()
-        explain = f"EXPLAIN QUERY PLAN {query.original.text}"
-        try:
-            # A cached statement is not compiled again, so its accesses would be missing.
-            plan = connection.execute(explain, query.values, can_cache=False).fetchall()
-        except apsw.SQLError:
-            return False  # the server has to say what is wrong with it
-        tables = {access[1] for access in self._accesses if access[0] == apsw.SQLITE_READ}
-        # SQLite 3.55 also reports the functions in the DEFAULT of a column, which a query does not call.
-        called = operations_in(query.original.tree)
-        actions = {
-            action
-            for action, _, name, _, view in self._accesses
-            if action != apsw.SQLITE_FUNCTION or view is not None or name.lower() in called
-        }
-        return (
-            not any(str(detail).startswith("SCAN") for *_, detail in plan)
-            and actions <= {apsw.SQLITE_SELECT, apsw.SQLITE_READ}
-            and all(_is_ordinary(schema, name) for name in tables)
-        )
+    errors = apsw.SQLError, apsw.InterruptError, apsw.MismatchError, apsw.TooBigError
+    return NeedsServer, UnicodeError, *errors
 
 
-def _is_ordinary(schema: Schema, name: str) -> bool:
-    table = schema.table(name)
-    return (
-        table is not None
-        and table.kind == "table"
-        and not any(column.generated for column in table.columns)
-    )
+def _errors_of_files() -> tuple[type[Exception], ...]:
+    import apsw
+
+    return apsw.Error, OSError, InterfaceError, UnicodeError
 
 
-def _execute(connection: apsw.Connection, item: Item) -> list[Any]:
-    text, *values = [item] if isinstance(item, str) else item
-    return connection.execute(text, values).fetchall()
+def _most_seconds() -> float:
+    """Return for how long a read may keep this thread."""
+    if (asyncio := sys.modules.get("asyncio")) is not None:
+        with suppress(RuntimeError):
+            asyncio.get_running_loop()
+            return _MOST_SECONDS_IN_LOOP
+    return _MOST_SECONDS
 
 
-def _result(values: list[list[Any]]) -> Result:
-    return Result([], [], values, None, 0, None)
+def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
+    """Return the result of a built-in function, which is hidden in the file. Raises NeedsServer."""
+    marks = ",".join("?" * len(arguments))
+    result = plain.execute(f'SELECT "{function}"({marks})', arguments).get
+    if reads_clock(function, arguments) or not is_call_alike(function, arguments, result):
+        raise NeedsServer(f"the server may have another result of {function}() for its values")
+    return result
+
+
+def _columns_of(connection: apsw.Connection, statement: Statement) -> Columns:
+    """Return the columns of a query, and do not run it."""
+    import apsw
+
+    columns: Columns = []
+
+    def take(cursor: apsw.Cursor, *_: object) -> bool:
+        columns.extend((name, (kind or "").lower()) for name, kind in cursor.get_description())
+        return False
+
+    cursor = connection.cursor()
+    cursor.exec_trace = take
+    with suppress(apsw.ExecTraceAbort):
+        cursor.execute(statement.text, [None] * statement.placeholders.count, can_cache=False)
+    return columns
 
 
 def check_access(path: str) -> None:

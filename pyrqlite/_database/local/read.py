@@ -5,16 +5,18 @@ from __future__ import annotations
 import json
 import os
 import secrets
+from collections.abc import Sequence
 from time import monotonic
 
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database import versions
 from pyrqlite._database.local.file_freshness import FileFreshness
-from pyrqlite._database.local.node_file import LeaderState, NodeFile
+from pyrqlite._database.local.node_file import FileAnswer, FileQuery, FileRead, NodeFile
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
-from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._logs import logger
-from pyrqlite._plan.regions import ANYTHING
+from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.old_servers import check_for_old_server
+from pyrqlite._plan.overrides import used_override
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.io import (
@@ -24,6 +26,7 @@ from pyrqlite._transport.io import (
     Send,
     SendAll,
     SendResult,
+    Sleep,
     TransportError,
 )
 from pyrqlite.errors import Error, InterfaceError
@@ -32,46 +35,75 @@ from pyrqlite.errors import Error, InterfaceError
 _SECONDS = 0.5
 _PAUSE_SECONDS = 1.0
 _SEARCH_SECONDS = 10.0
+_LOOKS, _LOOK_SECONDS = 10, 0.02
 _PATH = Request("GET", "/status", None, RequestKind.ADMIN, _SECONDS, {"key": "store.sqlite3.path"})
 
 
 def read_local(
-    session: Session,
-    local: FileFreshness,
-    query: Query,
-    options: CallOptions,
-    snapshot: Snapshot | None,
+    session: Session, local: FileFreshness, query: Query, options: CallOptions
 ) -> Outcome | None:
     """Return the rows of a query from the local file; None if that cannot answer it now."""
-    file = local.file
-    columns = None if file is None else file.columns_of(query)
-    if file is None or columns is None or not local.knows_clock():
+    file, planned = local.file, local_query(session, local, query)
+    if file is None or planned is None or not local.knows_clock():
         return None
-    overridden = session.database.capabilities.overridden
-    if overridden and file.may_use(query, overridden):
-        return None
-    time = session.database.clock.latest
-    known = LeaderState(
-        local.database, time if options.at_least is None else max(time, options.at_least)
-    )
-    if snapshot is None:
-        found = file.read(query, columns, known)
-    else:
-        found = file.read(query, columns, known, snapshot.access, snapshot.fetches)
-    if found is None:
-        return None
-    if snapshot is not None:
-        snapshot.results, snapshot.times = found.results, found.times
-    return Outcome(columns, found.rows, len(found.rows))
+    local.is_used, time = True, session.database.clock.latest
+    if options.at_least is not None:
+        time = max(time, options.at_least)
+    rows = file.read(planned, query.values, local.database, time)
+    return None if rows is None else Outcome(planned.columns, rows, len(rows))
 
 
-def refresh_local(session: Session, local: FileFreshness, query: Query) -> Flow[bool]:
-    """Find the file and ask the leader for its clock, if a query needs that. Return whether it did."""
+def read_together(
+    session: Session, local: FileFreshness, reads: Sequence[FileRead], options: CallOptions
+) -> FileAnswer | None:
+    """Do the same for several queries, in one snapshot."""
+    if local.file is None or not local.knows_clock():
+        return None
+    local.is_used, time = True, session.database.clock.latest
+    if options.at_least is not None:
+        time = max(time, options.at_least)
+    return local.file.read_together(reads, local.database, time)
+
+
+def local_query(session: Session, local: FileFreshness, query: Query) -> FileQuery | None:
+    """Return the form in which the file runs a query; None if these servers might give another answer."""
+    planned = None if local.file is None else local.file.query_for(query)
+    capabilities = session.database.capabilities
+    if planned is None or (capabilities.has_exact_json_reals and not capabilities.overridden):
+        return planned
+    plan = planned.plan
+    assert plan is not None
+    assert plan.schema is not None
+    if used_override(plan, capabilities.overridden):
+        return None
+    if not capabilities.has_exact_json_reals:
+        try:
+            check_for_old_server(plan.statement, plan.schema, plan.used_names, [query.values])
+        except NeedsServer:
+            return None
+    return planned
+
+
+def refresh_local(session: Session, local: FileFreshness, query: Query | None) -> Flow[bool]:
+    """Find the file and ask the leader for its clock, if a query needs that. Return whether it did.
+
+    None stands for a query of the driver.
+    """
     file = local.file or (yield from _find_file(session, local))
-    if file is None or file.columns_of(query) is None or local.knows_clock():
+    if file is None or (file.version() if query is None else file.query_for(query)) is None:
         return False
-    yield from _ask_clock(session, local)
+    if local.knows_clock() or local.is_paused:
+        return False
+    # Meanwhile the reads of other threads go to the nodes. If the leader does not answer, all do so for a second.
+    local.pause(_PAUSE_SECONDS)
+    session.start_poller(session)
+    yield from _ask_clock(session, local, 0)
     return True
+
+
+def poll(session: Session, local: FileFreshness) -> Flow[None]:
+    """Keep the file usable, so that no read has to ask the leader. It runs in the background."""
+    return _ask_clock(session, local, _LOOKS)
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:
@@ -81,9 +113,9 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
     """
     local, clock = session.database.local, session.database.clock
     if local is not None and local.file is not None and options.level in (None, "weak"):
-        times = local.file.times([ANYTHING, versions.DATABASE])
-        if times is not None and local.is_same and times[versions.DATABASE] == local.database:
-            clock.record(times[ANYTHING])
+        state = local.file.state()
+        if state is not None and local.is_same and state.database == local.database:
+            clock.record(state.time)
         elif local.file.answers:  # nobody knows the latest time that the file has shown
             options = options.replace(level="linearizable")
     if options.read_kind.led:
@@ -112,14 +144,11 @@ def _find_file(session: Session, local: FileFreshness) -> Flow[NodeFile | None]:
     return None
 
 
-def _ask_clock(session: Session, local: FileFreshness) -> Flow[None]:
+def _ask_clock(session: Session, local: FileFreshness, looks: int) -> Flow[None]:
     """Ask the leader for its clock and the number of its database, which gets one if it has none.
 
-    Meanwhile the reads of other threads go to the nodes. If the leader does not answer, all do so for a second.
+    The file of a follower gets to that time a little later. For so many `looks` at it, reads go on as before.
     """
-    if local.is_paused:
-        return
-    local.pause(_PAUSE_SECONDS)
     state, asked_at, latest = local.state, monotonic(), session.database.clock.latest
     try:
         number, time = yield from with_deadline(_leader_clock(session), _SECONDS)
@@ -128,6 +157,10 @@ def _ask_clock(session: Session, local: FileFreshness) -> Flow[None]:
         return
     if time < latest:
         return  # another program has loaded a backup: until the next write, an old file looks newer
+    for _ in range(looks):
+        if local.file is None or (shown := local.file.state()) is None or shown.time >= time:
+            break
+        yield Sleep(_LOOK_SECONDS)
     session.database.clock.record(time)
     local.record_clock(state, asked_at, number)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import sqlite3
@@ -10,24 +11,19 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-from unittest.mock import ANY
 
 import apsw
 import pytest
 
 from pyrqlite import InterfaceError, _forks
-from pyrqlite._database import versions
 from pyrqlite._database.local import node_file
-from pyrqlite._database.local.node_file import FileRows, LeaderState, NodeFile
-from pyrqlite._plan.access import UNKNOWN
+from pyrqlite._database.local.node_file import FileState, NodeFile
 from pyrqlite._plan.driver_tables import VERSIONS, create
-from pyrqlite._plan.plan import access_of
 from pyrqlite._sql.parameters import bind
-from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, parse
 from pyrqlite.types import adapt
 
-KNOWN = LeaderState(database=5, time=10)
+KNOWN = 5, 10  # the number of the database, and the time
 BY_KEY = "SELECT id, name FROM t WHERE id = ?"
 
 
@@ -44,6 +40,9 @@ def node(tmp_path: Path) -> Iterator[sqlite3.Connection]:
         CREATE INDEX by_t ON u (t);
         CREATE TABLE g (id INTEGER PRIMARY KEY, a REAL, b AS (round(a)));
         CREATE VIEW v AS SELECT id, printf('%f', t) AS text FROM u;
+        CREATE TABLE h (id INTEGER PRIMARY KEY AUTOINCREMENT, a, b AS (sqrt(a)));
+        CREATE VIEW w AS SELECT id FROM u WHERE note LIKE 'a';
+        CREATE VIRTUAL TABLE search USING fts5 (body);
         INSERT INTO t VALUES (1, 'one', 0.1), (2, 'two', 0.2);
         INSERT INTO u VALUES (1, 1, 'a'), (2, 1, 'b'), (3, 2, NULL);
     """)
@@ -67,21 +66,13 @@ def query(sql: str, *values: Any) -> Query:
     return Query(statement, statement, bind(values, adapt).values)
 
 
-def read(file: NodeFile, sql: str, *values: Any, known: LeaderState = KNOWN) -> FileRows | None:
-    asked = query(sql, *values)
-    columns = file.columns_of(asked)
-    return None if columns is None else file.read(asked, columns, known)
-
-
-def rows(file: NodeFile, sql: str, *values: Any) -> list[Any] | None:
-    found = read(file, sql, *values)
-    return None if found is None else list(found.rows)
+def rows(file: NodeFile, sql: str, *values: Any, known: tuple[int, int] = KNOWN) -> Any:
+    planned = file.query_for(query(sql, *values))
+    return None if planned is None else file.read(planned, values, *known)
 
 
 def test_each_read_sees_the_latest_commit(file: NodeFile, node: sqlite3.Connection) -> None:
-    assert read(file, BY_KEY, 1) == FileRows(
-        [("id", "integer"), ("name", "varchar(9)")], [(1, "one")]
-    )
+    assert rows(file, BY_KEY, 1) == [(1, "one")]
     node.execute("UPDATE t SET name = 'uno' WHERE id = 1")
     assert rows(file, BY_KEY, 1) == [(1, "uno")]
 
@@ -174,10 +165,10 @@ def test_files_that_were_replaced(file: NodeFile, tmp_path: Path, replaced: str)
 def test_an_older_file_and_that_of_another_cluster(
     file: NodeFile, node: sqlite3.Connection
 ) -> None:
-    assert read(file, BY_KEY, 1, known=LeaderState(5, 11)) is None
-    assert read(file, BY_KEY, 1, known=LeaderState(6, 10)) is None
+    assert rows(file, BY_KEY, 1, known=(5, 11)) is None
+    assert rows(file, BY_KEY, 1, known=(6, 10)) is None
     node.execute(f"UPDATE {VERSIONS} SET n = 12 WHERE name = ''")
-    assert read(file, BY_KEY, 1, known=LeaderState(5, 11)) is not None
+    assert rows(file, BY_KEY, 1, known=(5, 11)) is not None
 
 
 @pytest.mark.parametrize(
@@ -189,67 +180,82 @@ def test_an_older_file_and_that_of_another_cluster(
         "SELECT note FROM u WHERE t = ? AND note IS NOT NULL",
         "SELECT * FROM u WHERE id = ?",
         "select * from u as x where x.t = ?",
+        "SELECT t, count(*), max(note) FROM u WHERE id >= ? GROUP BY t",
+        "SELECT upper(name), round(size), substr(name, 2) FROM t WHERE name LIKE 'o%' AND ?",
+        "SELECT like('o%', name), name NOT GLOB 'o*', date('2020-01-31', '+1 day'), ? FROM t",
+        "SELECT * FROM g, v WHERE g.b = ?",
+        "SELECT * FROM u JOIN u AS w USING (t) WHERE u.id = ? ORDER BY w.id",
+        "WITH c AS (SELECT note FROM u WHERE id = ?) SELECT * FROM c UNION SELECT 'x'",
+        "SELECT row_number() OVER (ORDER BY name DESC), ? FROM t",
     ],
 )
 def test_queries_for_the_file(file: NodeFile, node: sqlite3.Connection, sql: str) -> None:
-    found = read(file, sql, 1)
-    expected = node.execute(sql, (1,))
-    assert found is not None
-    assert found.rows == expected.fetchall()
-    assert [name for name, _ in found.columns] == [column[0] for column in expected.description]
+    planned, expected = file.query_for(query(sql, 1)), node.execute(sql, (1,))
+    assert planned is not None
+    assert rows(file, sql, 1) == expected.fetchall()
+    assert [name for name, _ in planned.columns] == [column[0] for column in expected.description]
 
 
 @pytest.mark.parametrize(
     "sql",
     [
-        "SELECT name FROM t",
-        "SELECT name FROM t WHERE size = 1",
-        "SELECT round(size) FROM t WHERE id = 1",
-        "SELECT size || '' FROM t WHERE id = 1",
-        "SELECT name FROM t WHERE id = 1 AND name = size || ''",
-        "SELECT name FROM t WHERE id = 1 AND name = CAST(size AS TEXT)",
-        "SELECT name FROM t WHERE id = 1 AND name LIKE 'o%'",
-        "SELECT name FROM t WHERE id = 1 AND name = printf('%f', size)",
-        "SELECT id FROM g WHERE id = 1 AND b = 2",
-        "SELECT id FROM v WHERE id = 1",
-        "SELECT note FROM u WHERE id = (SELECT max(id) FROM u)",
-        "SELECT * FROM u, u AS w WHERE u.id = 1 AND w.id = 1",
-        "SELECT note FROM u WHERE id = 1 UNION SELECT 'x'",
         "SELECT id FROM u WHERE id = 1 FOR UPDATE",
         "SELECT name FROM sqlite_schema WHERE rowid = 1",
+        "SELECT * FROM sqlite_sequence",
+        f"SELECT * FROM {VERSIONS}",
+        "SELECT * FROM pragma_user_version",
+        "SELECT * FROM search",
+        "SELECT * FROM json_each('[1]')",
         "SELECT missing FROM t WHERE id = 1",
-        "SELECT 1",
-        "SELECT id FROM t WHERE id = 1 AND name = 0.1 + 0.2",
+        "SELECT sqlite_version()",
+        "SELECT random() FROM t",
+        "SELECT CURRENT_TIMESTAMP",
+        "SELECT date('now') FROM t",
+        "SELECT datetime(0, 'unixepoch', 'localtime') FROM t",
+        "SELECT printf('%g', size) FROM t",
+        "SELECT * FROM h",
+        "SELECT * FROM w",
+        "SELECT json(name) FROM t",
     ],
 )
 def test_queries_for_the_server(file: NodeFile, sql: str) -> None:
-    assert file.columns_of(query(sql)) is None
+    assert rows(file, BY_KEY, 1)
+    generation = file.generation
+    assert rows(file, sql) is None
+    assert rows(file, BY_KEY, 1)
+    assert file.generation == generation
+
+
+def test_a_pattern_matches_a_blob(file: NodeFile, node: sqlite3.Connection) -> None:
+    node.execute("UPDATE u SET note = x'61' WHERE id = 3")
+    for condition in ("note LIKE 'a%'", "glob('a', note)", "note GLOB x'61'"):
+        assert rows(file, f"SELECT id FROM u WHERE {condition}") == [(1,), (3,)]
 
 
 def test_values_that_only_the_server_understands(file: NodeFile) -> None:
     statement, rewritten = parse(BY_KEY), parse(BY_KEY.replace("?", "(?*9e999)"))
-    assert file.columns_of(Query(statement, rewritten, [1])) is None
+    assert file.query_for(Query(statement, rewritten, [1])) is None
 
 
 def test_a_schema_that_changes(file: NodeFile, node: sqlite3.Connection) -> None:
     assert rows(file, "SELECT * FROM u WHERE id = ?", 1) == [(1, 1, "a")]
     node.execute("ALTER TABLE u ADD COLUMN more DATE")
     asked = query("SELECT * FROM u WHERE id = ?", 1)
-    columns = file.columns_of(asked)
-    assert columns is not None
-    assert file.read(asked, columns, KNOWN) is None
+    planned = file.query_for(asked)
+    assert planned is not None
+    assert file.read(planned, [1], *KNOWN) is None
 
 
 def test_columns_from_before_another_thread_has_opened_it_again(
     file: NodeFile, node: sqlite3.Connection
 ) -> None:
     asked = query("SELECT * FROM u WHERE id = ?", 1)
-    columns = file.columns_of(asked)
-    assert columns is not None
+    planned = file.query_for(asked)
+    assert planned is not None
     node.execute("ALTER TABLE u ADD COLUMN more DATE")
     file.close()
     assert rows(file, BY_KEY, 1)
-    assert file.read(asked, columns, KNOWN) is None
+    assert file.read(planned, [1], *KNOWN) is None
 
 
 def test_a_long_read_ends(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -262,15 +268,13 @@ def test_a_long_read_ends(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> No
 def test_an_interrupt_leaves_no_transaction(
     file: NodeFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupt(names: list[str]) -> None:
+    def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
-    asked = query(BY_KEY, 1)
-    columns = file.columns_of(asked)
-    assert columns is not None
-    monkeypatch.setattr(versions, "times_of", interrupt)
-    with pytest.raises(KeyboardInterrupt):
-        file.read(asked, columns, KNOWN, UNKNOWN)
+    assert rows(file, BY_KEY, 1)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+        patch.setattr(file, "_read_state", interrupt)
+        file.read_together([], *KNOWN)
     assert rows(file, BY_KEY, 1)
     assert file._connection is not None
     assert not file._connection.in_transaction
@@ -291,25 +295,20 @@ def test_after_an_error_it_pauses(
     assert rows(file, BY_KEY, 1)
 
 
-def test_each_name_has_its_own_time(file: NodeFile, node: sqlite3.Connection) -> None:
-    schema = schema_from_rows([node.execute(text).fetchone()[0] for text in SCHEMA_QUERIES])
-    asked = query("SELECT note FROM u WHERE t = ?", 1)
-    columns = file.columns_of(asked)
-    assert columns is not None
-    names = access_of(asked.original, [asked.values], schema)
-    node.execute(f"INSERT INTO {VERSIONS} VALUES ('u:2', 7)")
-    found = file.read(asked, columns, KNOWN, names)
-    assert found is not None
-    assert found.rows == [("a",), ("b",)]
-    assert [result.values for result in found.results] == [[[10, ANY]], [(1,), (2,)]]
-    assert found.times == {"": 10, "*": 3, "u!": 0, "u.t!": 0, "u.t:1": 0, "u:1": 0, "u:2": 7}
+def test_an_event_loop_waits_less(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def read() -> Any:
+        return rows(file, BY_KEY, 1)
+
+    monkeypatch.setattr(node_file, "_STEPS", 1)
+    monkeypatch.setattr(node_file, "_MOST_SECONDS_IN_LOOP", -1)
+    assert rows(file, BY_KEY, 1)
+    assert asyncio.run(read()) is None
 
 
-def test_a_real_may_be_compared_as_a_text(file: NodeFile) -> None:
-    """Older versions of SQLite make '0.3' of it, newer ones '0.30000000000000004'."""
-    sql = "SELECT id FROM t WHERE id = 1 AND name = ?"
-    assert rows(file, sql, "one")
-    assert rows(file, sql, 0.1 + 0.2) is None
+def test_a_long_count_is_not_repeated(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing can interrupt it."""
+    monkeypatch.setattr(node_file, "_MOST_SECONDS", -1)
+    assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
 
 @pytest.mark.filterwarnings("error")
@@ -388,18 +387,17 @@ def test_the_right_to_open_it_is_checked_each_time(
     assert rows(file, BY_KEY, 1) is None
 
 
-def test_rows_and_times_are_of_one_snapshot(
-    file: NodeFile, node: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def write_first(names: list[str], times_of: Any = versions.times_of) -> Any:
-        node.execute(f"UPDATE {VERSIONS} SET n = 11 WHERE name = ''")
-        return times_of(names)
-
-    monkeypatch.setattr(versions, "times_of", write_first)
-    asked = query(BY_KEY, 1)
-    found = file.read(asked, file.columns_of(asked) or [], KNOWN, UNKNOWN)
-    assert found is not None
-    assert found.times == {"": 10, "*": 3}
+def test_rows_and_state_are_of_one_snapshot(file: NodeFile, node: sqlite3.Connection) -> None:
+    assert rows(file, BY_KEY, 1)
+    clock = file.read_of(f"SELECT n FROM {VERSIONS} WHERE name = ''")
+    [version] = node.execute("PRAGMA schema_version").fetchone()
+    for time in (10, 11, 11):
+        node.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
+        answer = file.read_together([clock, clock], *KNOWN)
+        assert answer is not None
+        assert answer[:2] == (FileState(5, time, version), [[(time,)]] * 2)
+    assert file.read_together([clock], 5, 12) is None
+    assert file.read_together([clock], 6, 10) is None
 
 
 def test_one_thread_reads_at_a_time(file: NodeFile) -> None:
