@@ -159,6 +159,13 @@ class OutcomeUnknownError(OperationalError):
     applied = False
 
 
+class PositionLostError(DatabaseError):
+    """The change feed cannot continue a position without a gap. Begin again without a position.
+
+    The log has dropped the changes after it, or the database was restored. To try again does not help.
+    """
+
+
 class DeterminismWarning(UserWarning):
     """A statement can have other effects on another node, or when a node replays its log."""
 

@@ -13,13 +13,13 @@ def add_commands(commands: Commands) -> None:
         commands,
         "track",
         _track,
-        "record what other programs write, so that transactions see it",
+        "log the changes of tables, also those by other programs",
     )
-    track.add_argument("table", nargs="+", help="the tables that other programs write")
+    track.add_argument("table", nargs="*", help="the tables (default: all, also later ones)")
     track.add_argument("--stop", action="store_true", help="no longer record it")
 
 
 def _track(options: argparse.Namespace) -> None:
     with connect(options.url) as connection:
-        for table in options.table:
+        for table in options.table or [None]:
             (connection.admin.untrack if options.stop else connection.admin.track)(table)

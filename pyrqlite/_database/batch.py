@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from pyrqlite._database.changes.triggers import with_drops
 from pyrqlite._database.prepare import Prepared, Rows
 from pyrqlite._database.returning import returned, returning_text
 from pyrqlite._database.session import CallOptions, Outcome, Session
@@ -74,7 +75,8 @@ def make_batch(
     if statement.has_returning and not (options.queue or session.is_pipelined):
         text, packed = yield from returning_text(session, plan)
         return Batch([item(text, prepared.values)], packed=packed)
-    return Batch([item(statement.text, prepared.values)], statement.is_dml, completed.makes_rowid)
+    text = with_drops(statement)
+    return Batch([item(text, prepared.values)], statement.is_dml, completed.makes_rowid)
 
 
 def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:

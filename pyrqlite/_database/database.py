@@ -11,6 +11,7 @@ from typing import Any
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.shared import Shared
+from pyrqlite._database.changes.tracking import TrackedNames
 from pyrqlite._database.idempotency_keys import IdempotencyKeys
 from pyrqlite._database.key_ranges import KeyRanges
 from pyrqlite._database.local.file_freshness import FileFreshness
@@ -44,6 +45,7 @@ class SchemaCache:
         self.schema: Schema | None = None
         self.time = 0
         self.expires_at = 0.0
+        self.tracked_names = TrackedNames()
         # A hash of the answer that has confirmed it last. Until `doubted_until` it is enough to compare it.
         self.digest = 0
         self.doubted_until = 0.0

@@ -6,23 +6,26 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from time import monotonic
 
-from pyrqlite._database import tracking, versions
+from pyrqlite._database import versions
+from pyrqlite._database.changes import tracking
 from pyrqlite._database.dry_run import dry_run
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import Session, send_query, send_repeatable, shared_if_alike
 from pyrqlite._plan.access import DEFINITION
 from pyrqlite._plan.definitions import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.endpoints import EXECUTE, as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import OperationalError
+from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
 
 # A connection of the server with an old schema would tell old columns. Any read makes it load the new one.
 _RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
+# Other clients may change the schema between a load and the renewal of triggers.
+_MOST_RENEWALS = 10
 
 
 def current_schema(session: Session) -> Flow[Schema | None]:
@@ -33,10 +36,22 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     cache = session.database.schema_cache
     if cache.is_fresh() or (yield from _confirm(session)):
         return cache.schema
-    repairs = yield from _load(session)
-    if repairs and (yield from _repair_tracking(session, repairs)):
-        yield from _load(session)
+    # If the triggers cannot be renewed (the user may only read), the next load tries again.
+    yield from _load_and_renew(session)
     return cache.schema
+
+
+def renewed_schema(session: Session) -> Flow[Schema]:
+    """Load the schema, in which all tracked tables have intact triggers.
+
+    Raises AccessDeniedError if the user may not read it, or may not renew triggers that need it.
+    """
+    error = yield from _load_and_renew(session)
+    if error is not None:
+        raise error
+    schema = session.database.schema_cache.schema
+    assert schema is not None
+    return schema
 
 
 def _confirm(session: Session) -> Flow[bool]:
@@ -52,15 +67,13 @@ def _confirm(session: Session) -> Flow[bool]:
         objects, header = (result.values[0][0] for result in results)
         digest = hash((objects, header))
         if digest == cache.digest or describes(objects, header, schema):
-            cache.digest, cache.expires_at = (
-                digest,
-                cache.doubted_until,
-            )  # 0 if it has expired meanwhile
+            cache.digest = digest
+            cache.expires_at = cache.doubted_until  # 0 if it has expired meanwhile
     return cache.is_fresh()
 
 
-def _load(session: Session) -> Flow[list[str]]:
-    """Put the schema in the cache. Return the statements that give tracked tables their triggers back."""
+def _load(session: Session) -> Flow[list[Item]]:
+    """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
     items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
@@ -69,33 +82,37 @@ def _load(session: Session) -> Flow[list[str]]:
         answer = yield from send_query(
             session, items, "strong", shared_if_alike(session, dumps(items))
         )
-    except OperationalError as error:
-        if error.http_status != 401:
-            raise
+    except AccessDeniedError:
         cache.put(None)
-        return []
+        raise
     described, capabilities, clock = answer.results
     session.database.capabilities.record_result(capabilities)
-    schema, tracked = schema_in(changes, described), tracking.names_in(clock)
+    schema, tracked = schema_in(changes, described), tracking.TrackedNames.read(clock)
     session.database.created_tables.clear()
     cache.put(schema, session.database.clock.read(clock))
     cache.digest = 0
-    session.database.clock.has_tracking = bool(tracked)
-    return tracking.repairs(schema, tracked)
+    session.database.clock.has_tracking = tracked.has_any
+    cache.tracked_names = tracked
+    return tracking.renewal(schema, tracked)
 
 
-def _repair_tracking(session: Session, repairs: Sequence[str]) -> Flow[bool]:
-    """Return whether the repairs were applied. If not (the user may only read), the next load tries again."""
-    # Other programs may have written while the triggers were missing.
-    watermark, note = versions.watermark_and_record(session.database.clock, DEFINITION.write_set)
-    items = [watermark, *repairs, note]
+def _load_and_renew(session: Session) -> Flow[DatabaseError | None]:
+    """Put the schema in the cache, and renew the triggers that need it. Return what has prevented that."""
     try:
-        answer = yield from send_repeatable(session, items, EXECUTE._replace(is_transaction=True))
-    except OperationalError as error:
-        if error.http_status != 401:
-            raise
-        return False
-    return first_error(answer.results) is None
+        for _ in range(_MOST_RENEWALS):
+            if not (renewal := (yield from _load(session))):
+                return None
+            # Other programs may have written while the triggers were missing.
+            clock = session.database.clock
+            watermark, note = versions.watermark_and_record(clock, DEFINITION.write_set)
+            items = [watermark, *renewal, note]
+            answer = yield from send_repeatable(session, items, as_transaction(EXECUTE))
+            error = first_error(answer.results)
+            if error is not None and not versions.is_old_schema(answer.results[-1].error):
+                return error
+    except AccessDeniedError as denied:
+        return denied
+    return OperationalError("the schema changes too often to renew the triggers: try again later")
 
 
 def expire_after_ddl(session: Session) -> Flow[None]:

@@ -8,6 +8,8 @@ from dataclasses import replace
 
 from pyrqlite._database import database_name, versions
 from pyrqlite._database.batch import make_batch
+from pyrqlite._database.changes.tracking import log_resets
+from pyrqlite._database.changes.triggers import logged_tables, with_drops
 from pyrqlite._database.locks import Lock
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.reservations import (
@@ -191,7 +193,7 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
         lock = Lock(session)
         yield from lock.release_after(_vacuum(session, lock, statement.text))
         return Outcome()
-    items = [item(statement.text, prepared.values)]
+    items = [item(with_drops(statement), prepared.values)]
     form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
     answer = yield from send_with_versions(
         session, items, options, DEFINITION, None, form, unless=no_effect_query(statement)
@@ -303,14 +305,19 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
     session.database.checked_names.clear()
     session.database.recorded_names.clear()
     session = replace(session, options=replace(session.options, name=None))
-    if (yield from current_schema(session)) is not None:
+    if (schema := (yield from current_schema(session))) is not None:
+        # A load fires no trigger, so the readers of the change log have to read all tables anew.
+        resets = log_resets(table.name for table in logged_tables(schema).values())
+        items = [database_name.FORGET, *resets]
         yield from retry_missing_table(
-            session, VERSIONS, lambda: _write_new_version(session, timeout)
+            session, VERSIONS, lambda: _write_new_version(session, items, timeout)
         )
 
 
-def _write_new_version(session: Session, timeout: float | None) -> Flow[None]:
+def _write_new_version(
+    session: Session, items: Sequence[Item], timeout: float | None
+) -> Flow[None]:
     notes = checked_notes(session, DEFINITION.write_set, versions.schema_assertion(None, False))
     form = WriteForm(session.database.schema_cache.schema)
-    answer = yield from send_write(session, [database_name.FORGET], EXECUTE, timeout, notes, form)
+    answer = yield from send_write(session, items, EXECUTE, timeout, notes, form)
     check_all(answer.results)

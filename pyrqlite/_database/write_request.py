@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from pyrqlite._database import database_name, tickets, tracking, versions
+from pyrqlite._database import database_name, tickets, versions
+from pyrqlite._database.changes import triggers
 from pyrqlite._database.idempotency_keys import IdempotencyKey
 from pyrqlite._database.session import Session, send_statements
 from pyrqlite._plan.counts import set_rowid
@@ -77,8 +78,8 @@ class WriteForm:
         self.opening: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
         self.closing: list[Item] = []
         if schema is not None and schema.tracked:
-            self.opening.append(tracking.BEGIN)
-            self.closing.append(tracking.END)
+            self.opening.append(triggers.BEGIN)
+            self.closing.append(triggers.END)
         if resets_rowid:
             self.opening += set_rowid()
 

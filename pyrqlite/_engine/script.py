@@ -6,6 +6,7 @@ from collections.abc import Sequence, Set
 from dataclasses import replace
 from itertools import chain, groupby, repeat
 
+from pyrqlite._database.changes.triggers import with_drops
 from pyrqlite._database.prepare import drop_returning, prepare
 from pyrqlite._database.reservations import with_next_key_in_text
 from pyrqlite._database.schema import (
@@ -250,7 +251,7 @@ def _attempt(
         prepared = prepare(session, planned, [()], options, state=state.values)
         cached = session.database.schema_cache.schema
         state.add(planned, cached, is_current=schema is not None or not defined)
-        items.append(item(prepared.statement.text, prepared.values))
+        items.append(item(with_drops(prepared.statement), prepared.values))
     if not items:
         return Outcome()
     try:

@@ -10,6 +10,7 @@ QUEUE = f"{INTERNAL_PREFIX}tickets"
 IDEMPOTENCY_KEYS = f"{INTERNAL_PREFIX}slots"
 GENERATION = f"{INTERNAL_PREFIX}generation"
 LAST_ROWID = f"{INTERNAL_PREFIX}rowid"
+CHANGES = f"{INTERNAL_PREFIX}changes"
 
 CREATE = {
     # The time of the last change of each named part of the database. Without rowids, so that a write to it does not
@@ -30,6 +31,8 @@ CREATE = {
     GENERATION: "(number INTEGER PRIMARY KEY, began INTEGER, renewals INTEGER)",
     # Always empty. A request inserts a row and deletes it, to set last_insert_rowid().
     LAST_ROWID: "(id INTEGER PRIMARY KEY)",
+    # The keys of changed rows; longer keys add `k1` and so on. A row with `reset` names a table to read anew.
+    CHANGES: "(seq INTEGER PRIMARY KEY, stamp, name, reset, k0)",
 }
 
 

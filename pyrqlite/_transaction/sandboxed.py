@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pyrqlite._database.batch import Batch, make_batch
+from pyrqlite._database.changes.triggers import with_drops
 from pyrqlite._database.outcome import PendingRowid
 from pyrqlite._database.prepare import PlainRow, Prepared, Rows
 from pyrqlite._database.reservations import KeyedRows, check_key_taken
@@ -180,7 +181,7 @@ def _define(
         schema = (yield from transaction.own_schema()) if is_later else workspace.schema
         _check_overrides(workspace, prepared.completed.of(write.definition, schema))
     yield from workspace.define(write)
-    write.items, write.access = [item(write.definition.text, prepared.values)], DEFINITION
+    write.items, write.access = [item(with_drops(write.definition), prepared.values)], DEFINITION
     write.is_local = write.is_ordinary = True
     write.is_volatile = False
     transaction.add(write)

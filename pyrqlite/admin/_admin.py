@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._database import tracking
 from pyrqlite._database.session import DEFAULT
 from pyrqlite.admin import _backups, _operations
 from pyrqlite.admin._files import (
@@ -110,23 +109,24 @@ class Admin:
         """
         return self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
 
-    def track(self, table: str) -> None:
-        """Add triggers that record what other programs write to a table.
+    def track(self, table: str | None = None) -> None:
+        """Add triggers that log the changes of a table; without a name, of all tables, also of later ones.
 
-        Transactions then see these writes as they see the driver's own.
+        Transactions then see the writes of other programs as they see the driver's own.
 
         Raises:
 
-        - ProgrammingError: there is no such table.
+        - ProgrammingError: there is no such table, it is a view or a virtual table, or a transaction is open.
+        - AccessDeniedError: the user lacks the permission `query` or `execute`.
         """
-        self._run(_operations.change_schema(self._session, tracking.track(table)))
+        self._run(_operations.track(self._session, table))
 
-    def untrack(self, table: str) -> None:
-        """Remove the triggers of `track`.
+    def untrack(self, table: str | None = None) -> None:
+        """Remove the triggers of `track` from a table; without a name, from all.
 
         Raises ProgrammingError if a transaction is open.
         """
-        self._run(_operations.change_schema(self._session, tracking.untrack(table)))
+        self._run(_operations.track(self._session, table, stop=True))
 
     def backup(
         self,

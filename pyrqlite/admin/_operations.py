@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness, document, listed_nodes, node_info
 from pyrqlite._cluster.send import send_request, unknown_outcome
+from pyrqlite._database.changes.track import track as track_table
+from pyrqlite._database.changes.track import untrack as untrack_table
 from pyrqlite._database.session import Session, call_options
-from pyrqlite._engine.script import write_script
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._protocol.errors import http_error
-from pyrqlite._sql.statement import parse
 from pyrqlite._transport.io import (
     Flow,
     Parameters,
@@ -170,12 +169,10 @@ def snapshot(
     return True
 
 
-def change_schema(session: EngineSession, statements: Sequence[str]) -> Flow[None]:
-    """Run these statements as one script; raise ProgrammingError if a transaction is open."""
+def track(session: EngineSession, table: str | None, *, stop: bool = False) -> Flow[None]:
+    """Begin or `stop` to track a table, or all; raise ProgrammingError if a transaction is open."""
     check_no_transaction(session, "the schema is changed")
-    session.database.expire_schema()  # a new load repairs the triggers of a renamed table
-    yield from write_script(session, [*map(parse, statements)], call_options(session.options))
-    session.database.clock.has_tracking = True
+    yield from (untrack_table if stop else track_table)(session, table)
 
 
 def check_no_transaction(session: EngineSession, what: str) -> None:

@@ -9,7 +9,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._database import tracking
 from pyrqlite._database.session import DEFAULT
 from pyrqlite.admin import _backups, _operations
 from pyrqlite.admin._files import (
@@ -106,19 +105,19 @@ class AsyncAdmin:
         """
         return await self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
 
-    async def track(self, table: str) -> None:
-        """Add triggers that record what other programs write to a table.
+    async def track(self, table: str | None = None) -> None:
+        """Add triggers that log the changes of a table; without a name, of all tables, also of later ones.
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.track`.
         """
-        await self._run(_operations.change_schema(self._session, tracking.track(table)))
+        await self._run(_operations.track(self._session, table))
 
-    async def untrack(self, table: str) -> None:
-        """Remove the triggers of `track`.
+    async def untrack(self, table: str | None = None) -> None:
+        """Remove the triggers of `track` from a table; without a name, from all.
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.untrack`.
         """
-        await self._run(_operations.change_schema(self._session, tracking.untrack(table)))
+        await self._run(_operations.track(self._session, table, stop=True))
 
     async def backup(
         self,

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+import pyrqlite
 from pyrqlite import (
     IntegrityError,
     NotSupportedError,
@@ -18,7 +19,6 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._database import tracking
 from pyrqlite._database.groups import Alike
 from pyrqlite._plan.driver_tables import VERSIONS
 from tests.exactly_once.proxy import (
@@ -293,11 +293,13 @@ def test_each_member_keeps_its_values(site: Site) -> None:
 @blocking
 def test_tracked_tables_count_a_member_as_a_write_of_the_driver(site: Site) -> None:
     site.create(TABLE)
-    site.post(json.dumps(tracking.track("t")).encode())
+    with closing(pyrqlite.connect(site.url)) as connection:
+        connection.admin.track("t")
     site.write(INSERT, [0])()
+    before = version(site, "t!")
     first, failed, last = together(inserts(site, 1, 1, 2))
     assert (first, type(failed), last) == ((1, 2), IntegrityError, (1, 3))
-    assert version(site, "t!") == version(site, "driver") == 0
+    assert (version(site, "t!"), version(site, "driver")) == (before, 0)
 
 
 def test_a_deadline_ends_only_its_member(site: Site) -> None:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._database import tracking
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
@@ -73,8 +72,9 @@ def test_the_drivers_own_writes_do_not_pass_for_those_of_others(
 
 def test_can_be_tracked_no_longer(other: Connection) -> None:
     other.admin.track("t")
+    triggers = query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'")
     other.admin.track("t")
-    assert len(query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'")) == 3
+    assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == triggers != []
     other.admin.untrack("t")
     assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []
 
@@ -123,12 +123,11 @@ def test_tracking_outlasts_a_migration(
 
 
 @pytest.mark.usefixtures("fake_clock")  # no last look
-def test_triggers_that_lack_a_region_are_replaced(
-    one: Connection, other: Connection, outsider: Execute, monkeypatch: pytest.MonkeyPatch
+def test_the_triggers_of_an_older_driver_are_replaced(
+    one: Connection, other: Connection, outsider: Execute
 ) -> None:
     other.execute("INSERT INTO t VALUES (1, 1, 'x')")
-    for sql in tracking.track("t"):
-        outsider(sql.replace(", ('t-!')", ""))
+    outsider("CREATE TRIGGER _pyrqlite_delete_t AFTER DELETE ON t BEGIN SELECT 1; END")
     other.admin.track("t")
     assert one.execute("UPDATE t SET a = a + 1 WHERE id = 1").rowcount == 1
     outsider("DELETE FROM t")
