@@ -36,6 +36,7 @@ if TYPE_CHECKING:
         UnreachableError,
         Warning,
     )
+    from pyrqlite.feed import Change, Feed
     from pyrqlite.row import Row, class_row, dict_row, namedtuple_row, scalar_row
     from pyrqlite.types import (
         BINARY,
@@ -76,6 +77,7 @@ __all__ = [
     "AccessDeniedError",
     "Attempts",
     "Binary",
+    "Change",
     "Connection",
     "Cursor",
     "DataError",
@@ -84,6 +86,7 @@ __all__ = [
     "DateFromTicks",
     "DeterminismWarning",
     "Error",
+    "Feed",
     "IntegrityError",
     "InterfaceError",
     "InternalError",
@@ -132,6 +135,7 @@ _MODULES = (
     "row",
     "cursor",
     "connection",
+    "feed",
     "_cluster.retry_policies",
     "_database.attempts",
     "_sql.identifiers",

@@ -35,6 +35,7 @@ from pyrqlite._watch import WatchedQuery
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.events import listeners
+from pyrqlite.feed import Feed
 from pyrqlite.options import Options, check_policy, takes_options
 from pyrqlite.row import R, RowFactory
 
@@ -161,6 +162,23 @@ class Connection(BaseConnection[R]):
                 changed.get()
         finally:
             watch.end()
+
+    def changes(
+        self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
+    ) -> Feed:
+        """Return an iterator of the latest state of each changed row, at least once.
+
+        It goes on `after` the position of a change. Without one, it tracks the `tables`, and begins with a reset
+        and all rows of each. If `tables` is None, it has all tracked tables. At the end it waits for more changes,
+        unless `follow` is False. It reads outside of transactions.
+
+        Raises, at once or in the iteration:
+
+        - PositionLostError: the position cannot be continued without a gap.
+        - ProgrammingError: `after` is no position, a table cannot be tracked, or none is tracked.
+        - AccessDeniedError: the user lacks `query`, or lacks `execute` and triggers are missing.
+        """
+        return Feed(self, after, tables, follow)
 
     def commit(self) -> None:
         """Apply the open transaction as if it ran alone, now.

@@ -10,5 +10,13 @@ row factories are those of `pyrqlite`.
 
 from pyrqlite.aio.connection import AsyncConnection, connect, run_transaction
 from pyrqlite.aio.cursor import AsyncCursor, AsyncStream
+from pyrqlite.aio.feed import AsyncFeed
 
-__all__ = ["AsyncConnection", "AsyncCursor", "AsyncStream", "connect", "run_transaction"]
+__all__ = [
+    "AsyncConnection",
+    "AsyncCursor",
+    "AsyncFeed",
+    "AsyncStream",
+    "connect",
+    "run_transaction",
+]

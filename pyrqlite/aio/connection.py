@@ -33,6 +33,7 @@ from pyrqlite._watch import WatchedQuery
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor
+from pyrqlite.aio.feed import AsyncFeed
 from pyrqlite.connection import policy_of
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.events import listeners
@@ -194,6 +195,15 @@ class AsyncConnection(BaseConnection[R]):
                 await changed.wait()
         finally:
             watch.end()
+
+    def changes(
+        self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
+    ) -> AsyncFeed:
+        """Return an iterator of the latest state of each changed row, at least once, for `async for`.
+
+        The arguments and errors are those of `Connection.changes`.
+        """
+        return AsyncFeed(self, self._run_in_loop, after, tables, follow)
 
     async def commit(self) -> None:
         """Apply the open transaction as if it ran alone, now.

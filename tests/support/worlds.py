@@ -62,7 +62,8 @@ class Facade:
     """An object of asyncio that blocks: what it would have awaited is run in the loop's thread."""
 
     def __init__(
-        self, inner: aio.AsyncConnection | aio.AsyncCursor | aio.AsyncStream | AsyncAdmin
+        self,
+        inner: aio.AsyncConnection | aio.AsyncCursor | aio.AsyncStream | aio.AsyncFeed | AsyncAdmin,
     ) -> None:
         self.__dict__["inner"] = inner
 
@@ -105,7 +106,7 @@ def _blocking(value: Any) -> Any:
     """The value in its blocking form, where it has another."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
         return _facades.setdefault(value, Facade(value))
-    if isinstance(value, aio.AsyncStream):
+    if isinstance(value, (aio.AsyncStream, aio.AsyncFeed)):
         return Facade(value)
     if inspect.ismethod(value) or inspect.isfunction(value):
         return functools.partial(_called, value)
@@ -117,7 +118,7 @@ def _called(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     if inspect.iscoroutine(result):
         result = wait_for(result)
     elif isinstance(result, AbstractAsyncContextManager) and not isinstance(
-        result, (aio.AsyncCursor, aio.AsyncStream)
+        result, (aio.AsyncCursor, aio.AsyncStream, aio.AsyncFeed)
     ):
         return _block(result)
     return _blocking(result)

@@ -209,6 +209,15 @@ def size_of(values: Sequence[str]) -> str:
     return f"({size_of(values[:half])} + {size_of(values[half:])})"
 
 
+def has_key(table: LoggedTable) -> str:
+    """Return the condition that the row `t` of a table has the key in the `key_columns` of `c`."""
+    columns = zip(table.key, table.collations, key_columns(len(table.key)), strict=True)
+    return " AND ".join(
+        f"t.{quote_name(name)} COLLATE {quote_name(collation)} IS c.{key}"
+        for name, collation, key in columns
+    )
+
+
 def _changes_query(table: LoggedTable, packing: str) -> str:
     """Return the query for the keys in the log after ?1 and up to ?2, until their rows have more than ?3 bytes.
 
@@ -216,21 +225,17 @@ def _changes_query(table: LoggedTable, packing: str) -> str:
     """
     keys = key_columns(len(table.key))
     columns = [f"t.{quote_name(each)}" for each in table.columns]
-    has_key = " AND ".join(
-        f"t.{quote_name(name)} COLLATE {quote_name(collation)} IS c.{key}"
-        for name, collation, key in zip(table.key, table.collations, keys, strict=True)
-    )
     source, listed = f"{quote_name(table.name)} AS t", ", ".join(keys)
     logged = (
         f"SELECT min(seq) AS seq, {listed} FROM {CHANGES} WHERE seq > ?1 AND seq <= ?2"
         f" AND name = {quote_text(fold(table.name))} AND reset IS NULL GROUP BY {listed}"
     )
     # The size is NULL if there is no row. LIMIT makes SQLite compute it only once.
-    size = f"SELECT sum({size_of(columns)}) FROM {source} WHERE {has_key}"
+    size = f"SELECT sum({size_of(columns)}) FROM {source} WHERE {has_key(table)}"
     sized = f"SELECT *, ({size}) AS size FROM ({logged}) AS c LIMIT -1"
     summed = f"SELECT *, total(size) OVER (ORDER BY seq) AS bytes FROM ({sized})"
     values = ["c.seq", "c.bytes", "(c.size NOT NULL)", *(f"c.{key}" for key in keys), *columns]
     return (
-        f"SELECT {packed(values, packing)} FROM ({summed}) AS c LEFT JOIN {source} ON {has_key}"
+        f"SELECT {packed(values, packing)} FROM ({summed}) AS c LEFT JOIN {source} ON {has_key(table)}"
         " WHERE c.bytes - ifnull(c.size, 0) <= ?3"
     )

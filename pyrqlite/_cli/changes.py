@@ -1,0 +1,56 @@
+"""The command `changes`."""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import json
+import math
+from collections.abc import Iterable
+
+import pyrqlite
+from pyrqlite._cli.arguments import Commands, add_url_command, connect
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    changes = add_url_command(commands, "changes", _changes, "print changed rows as lines of JSON")
+    changes.add_argument("table", nargs="*", help="the tables (default: all that are tracked)")
+    changes.add_argument(
+        "--after", metavar="POSITION", help="go on after the line with this position"
+    )
+    changes.add_argument("-f", "--follow", action="store_true", help="wait for more changes")
+
+
+def _changes(options: argparse.Namespace) -> None:
+    with connect(options.url) as connection:
+        tables = options.table or None
+        for change in connection.changes(after=options.after, tables=tables, follow=options.follow):
+            print(_line(change), flush=options.follow)
+
+
+def _line(change: pyrqlite.Change) -> str:
+    row = "null"
+    if change.row is not None:
+        row = _object((name, _value(value)) for name, value in change.row.items())
+    fields = {
+        "table": _value(change.table),
+        "key": f"[{', '.join(map(_value, change.key))}]",
+        "row": row,
+        "is_reset": _value(change.is_reset),
+        "position": _value(change.position),
+    }
+    return _object(fields.items())
+
+
+def _object(fields: Iterable[tuple[str, str]]) -> str:
+    return "{" + ", ".join(f"{json.dumps(name)}: {text}" for name, text in fields) + "}"
+
+
+def _value(value: object) -> str:
+    """Return a value as JSON, which has no blobs and no word for infinity."""
+    if isinstance(value, bytes):
+        return json.dumps({"base64": base64.b64encode(value).decode()})
+    if isinstance(value, float) and math.isinf(value):
+        return "9e999" if value > 0 else "-9e999"
+    return json.dumps(value)

@@ -1,0 +1,54 @@
+"""The feed of changes, for asyncio."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite._database.changes.feed import Change
+from pyrqlite._engine.session import EngineSession
+from pyrqlite._feed_base import BaseFeed
+from pyrqlite._transport.io import Flow
+
+if TYPE_CHECKING:
+    from typing import Self
+
+    from pyrqlite._connection_base import BaseConnection
+
+__all__ = ["AsyncFeed"]
+
+
+class AsyncFeed(BaseFeed):
+    """The iterator that `AsyncConnection.changes` returns. If a wait is cancelled, no change is lost."""
+
+    def __init__(
+        self,
+        connection: BaseConnection[Any],
+        run: Callable[[EngineSession, Flow[None]], Awaitable[None]],
+        after: str | None,
+        tables: Iterable[str] | None,
+        follow: bool,
+    ) -> None:
+        super().__init__(after, tables, follow)
+        self._connection, self._run = connection, run
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change:
+        while (change := self._take()) is None:
+            if not self._may_have_more:
+                raise StopAsyncIteration
+            session = self._connection.session
+            await self._run(session, self._read(session))
+        return change
+
+    async def aclose(self) -> None:
+        """End the iteration. A task that waits for a change notices it within a second."""
+        self._is_closed = True
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()

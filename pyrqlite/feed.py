@@ -1,0 +1,52 @@
+"""The feed of changes, for blocking connections."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite._database.changes.feed import Change
+from pyrqlite._feed_base import BaseFeed
+from pyrqlite._runner import run
+
+if TYPE_CHECKING:
+    from typing import Self
+
+    from pyrqlite._connection_base import BaseConnection
+
+__all__ = ["Change", "Feed"]
+
+
+class Feed(BaseFeed):
+    """The iterator that `Connection.changes` returns. After an OperationalError you may go on with it."""
+
+    def __init__(
+        self,
+        connection: BaseConnection[Any],
+        after: str | None,
+        tables: Iterable[str] | None,
+        follow: bool,
+    ) -> None:
+        super().__init__(after, tables, follow)
+        self._connection = connection
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Change:
+        while (change := self._take()) is None:
+            if not self._may_have_more:
+                raise StopIteration
+            session = self._connection.session
+            run(self._read(session), session.cluster.transport.send)
+        return change
+
+    def close(self) -> None:
+        """End the iteration. Any thread may call it; one that waits for a change notices it within a second."""
+        self._is_closed = True
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
