@@ -1,7 +1,7 @@
 """Keep a search index in step with the table `article`: python search_index.py URL FILE
 
-The index is a SQLite file with FTS5. Each change is saved in one transaction with its position. So you can kill this
-program at any time: it goes on where it was.
+The index is a SQLite file with FTS5. Each change is saved in one transaction with its position. So you can kill
+this program at any time: it goes on where it was.
 """
 
 from __future__ import annotations

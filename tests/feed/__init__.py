@@ -1,0 +1,1 @@
+"""The change log and the feed: does a consumer end with what the server has?"""

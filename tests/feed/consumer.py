@@ -1,0 +1,120 @@
+"""A consumer of the feed, a program without the driver, and what the server really has."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import Any
+
+import apsw
+
+from pyrqlite import Change, Connection, quote_name
+from tests.support.plain_http import send_once
+
+Tables = dict[str, dict[tuple[Any, ...], dict[str, Any]]]
+
+
+class Consumer:
+    """Keeps the rows that the feed has given, by table and key."""
+
+    def __init__(self, connection: Connection, tables: Sequence[str] | None = None) -> None:
+        self.connection, self.names = connection, tables
+        self.tables: Tables = {}
+        self.position: str | None = None
+
+    def read(self, limit: int | None = None) -> list[Change]:
+        """Handle so many changes, or all, with a new iterator."""
+        feed = self.connection.changes(after=self.position, tables=self.names, follow=False)
+        changes = self.apply(islice(feed, limit))
+        if limit is None:
+            self.position = feed.position
+        return changes
+
+    def apply(self, changes: Iterable[Change]) -> list[Change]:
+        """Handle these changes, and return them."""
+        handled = []
+        for change in changes:
+            if change.is_reset:
+                self.tables[change.table] = {}
+            elif change.row is None:
+                self.tables[change.table].pop(change.key, None)
+            else:
+                self.tables[change.table][change.key] = dict(change.row.items())
+            self.position = change.position
+            handled.append(change)
+        return handled
+
+    def check(self, expected: Tables) -> None:
+        """Fail unless it has these rows, with the same types."""
+        for name in expected.keys() | self.tables.keys():
+            own, real = (comparable(each.get(name, {})) for each in (self.tables, expected))
+            assert own == real, f"{name}: only here {own - real}, only on the server {real - own}"
+
+
+def comparable(rows: dict[tuple[Any, ...], dict[str, Any]]) -> set[str]:
+    """Return the rows as texts. A key with a NULL does not identify a row, so these are left out."""
+    return {repr(each) for each in rows.items() if None not in each[0]}
+
+
+def outside(url: str, *statements: str, may_fail: bool = False) -> int:
+    """Run statements as a program that knows nothing of the driver. Return how many have succeeded."""
+    body = json.dumps(statements).encode()
+    results = send_once(url, "POST", "/db/execute?norwrandom&norwtime", body).json["results"]
+    errors = [each["error"] for each in results if "error" in each]
+    assert may_fail or not errors, errors
+    return len(results) - len(errors)
+
+
+def download(url: str) -> bytes:
+    """Return the server's file, without the driver."""
+    response = send_once(url, "GET", "/db/backup")
+    assert response.status == 200, response
+    return response.body
+
+
+def opened(file: bytes) -> closing[apsw.Connection]:
+    """Open the bytes of a file."""
+    database = apsw.Connection(":memory:")
+    database.deserialize("main", file[:18] + b"\1\1" + file[20:])  # memory has no WAL mode
+    return closing(database)
+
+
+def tables_in(file: bytes) -> Tables:
+    """Return the rows of the user's ordinary tables, as plain SQLite reads them."""
+    found: Tables = {}
+    with opened(file) as database:
+        names = (
+            "SELECT name FROM pragma_table_list WHERE type = 'table'"
+            " AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_pyrqlite_*'"
+        )
+        for (name,) in list[Any](database.execute(names)):
+            described = "SELECT name, pk FROM pragma_table_xinfo(?)"
+            places = dict(list[Any](database.execute(described, (name,))))
+            key = sorted(filter(places.__getitem__, places), key=places.__getitem__) or ["_rowid_"]
+            query = f"SELECT {', '.join(map(quote_name, key))}, * FROM {quote_name(name)}"
+            found[name] = {
+                row[: len(key)]: dict(zip(places, row[len(key) :], strict=True))
+                for row in database.execute(query)
+            }
+    return found
+
+
+def begin(url: str, consumer: Consumer, *statements: str) -> None:
+    """Run statements, track all tables, and let the consumer read them."""
+    outside(url, *statements)
+    consumer.connection.admin.track()
+    consumer.read()
+
+
+def catch_up(url: str, consumer: Consumer) -> list[Change]:
+    """Let the consumer read to the end, and compare it with the server. Return what it has read."""
+    changes = consumer.read()
+    consumer.check(tables_in(download(url)))
+    return changes
+
+
+def resets_in(changes: Iterable[Change]) -> list[str]:
+    """Return the tables of the resets."""
+    return [change.table for change in changes if change.is_reset]

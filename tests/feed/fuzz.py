@@ -1,0 +1,228 @@
+"""Compare a consumer of the feed with the server, after random statements, DDL, restores and trimming.
+
+python -m tests.feed.fuzz --seed 1 --statements 200000 --server rqlited --fk
+"""
+
+from __future__ import annotations
+
+import argparse
+import io
+import tempfile
+import warnings
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import islice
+from pathlib import Path
+from random import Random
+from typing import Any
+from unittest import mock
+
+import pyrqlite
+from pyrqlite._database.changes import pages, triggers
+from pyrqlite._database.changes.feed_position import FeedPosition
+from pyrqlite.local_cluster import find_rqlited
+from rqlite_embedded import EmbeddedServer, Options
+from tests.feed.consumer import Consumer, download, opened, outside, tables_in
+from tests.feed.statements import Statements
+from tests.support.plain_http import send_once
+from tests.support.rqlited import NodeOptions, RqlitedNode
+
+_OBJECTS = (
+    "SELECT type, name FROM sqlite_schema WHERE sql NOT NULL AND name GLOB '[tTn][0-9]*' ORDER BY 2"
+)
+
+
+class Fuzzer:
+    """One run on an empty database."""
+
+    def __init__(self, url: str, connection: pyrqlite.Connection, seed: int) -> None:
+        self.url, self.connection, self.random = url, connection, Random(seed)
+        self.statements = Statements(self.random)
+        self.consumer = Consumer(connection)
+        self.counts: Counter[str] = Counter()
+        # What was done since the last comparison.
+        self.history: list[str] = []
+        self._feed: pyrqlite.Feed | None = None
+        self._backup: bytes | None = None
+        self._was_restored = False
+
+    def run(self, statements: int) -> None:
+        """Run so many statements. Raises AssertionError at the first difference."""
+        self.connection.admin.track()
+        actions = {
+            self.write_outside: 30,
+            self.write_by_driver: 10,
+            self.migrate: 5,
+            self.read_some: 8,
+            self.compare: 10,
+            self.restore: 1,
+        }
+        while self.counts["statements"] < statements:
+            if len(self.statements.tables) < 4:
+                self.migrate()
+            else:
+                self.random.choices([*actions], [*actions.values()])[0]()
+        self.compare()
+
+    def _record(self, who: str, statements: list[str]) -> list[str]:
+        self.history += (f"{who}: {each}" for each in statements)
+        self.counts["statements"] += len(statements)
+        return statements
+
+    def _writes(self, most: int) -> list[str]:
+        return [self.statements.write() for _ in range(self.random.randint(1, most))]
+
+    def write_outside(self) -> None:
+        writes = self._record("outside", self._writes(60))
+        self.counts["applied outside"] += outside(self.url, *writes, may_fail=True)
+
+    def write_by_driver(self) -> None:
+        self._by_driver(self._writes(4))
+
+    def _by_driver(self, statements: list[str]) -> None:
+        way = self.random.choice(["autocommit", "transaction", "script"])
+        connection = self.connection
+        self._record(way, statements)
+        with suppress(pyrqlite.DatabaseError), ExitStack() as stack:
+            if way == "transaction" and statements != ["VACUUM"]:
+                stack.enter_context(connection.transaction())
+            for each in [";".join(statements)] if way == "script" else statements:
+                with suppress(pyrqlite.IntegrityError):
+                    (connection.executescript if way == "script" else connection.execute)(each)
+                    self.counts["applied by the driver"] += 1
+
+    def migrate(self) -> None:
+        statements = self.statements.migration()
+        self.counts["migrations"] += 1
+        if self.random.random() < 0.5:
+            self._by_driver(statements)
+        else:
+            if statements[0].startswith("DROP"):
+                self.connection.admin.track()  # a driver must have seen what is dropped
+            outside(self.url, *self._record("outside", statements), may_fail=True)
+        self._list_objects(download(self.url))
+
+    def _list_objects(self, file: bytes) -> None:
+        with opened(file) as database:
+            objects = list[Any](database.execute(_OBJECTS))
+        self.statements.tables = [name for kind, name in objects if kind == "table"]
+        self.statements.others = [each for each in objects if each[0] != "table"]
+
+    def restore(self) -> None:
+        if self._backup is None:
+            self._backup = download(self.url)
+            return
+        backup, self._backup = self._backup, None
+        self.counts["restores"] += 1
+        if self.random.random() < 0.5:
+            self.history.append("admin.load")
+            self.connection.admin.load(io.BytesIO(backup))
+        else:
+            self.history.append("load outside")
+            self._read(None)  # only a saved position tells that a consumer has seen later rows
+            assert send_once(self.url, "POST", "/db/load", backup).status == 200
+            self.connection.admin.track()  # the log gets another stamp
+        self._was_restored = True
+        self._list_objects(backup)
+
+    def read_some(self) -> None:
+        """Handle a few changes. Then perhaps crash, also before the position is saved."""
+        saved = self.consumer.position
+        is_continued = self._read(self.random.randrange(40))
+        if self.random.random() < 0.6:
+            self.history.append("crash")
+            self._feed = None
+            if is_continued and saved is not None and self.random.random() < 0.3:
+                self.consumer.position = saved
+
+    def _read(self, limit: int | None) -> bool:
+        """Handle changes. Return False if the consumer had to begin again."""
+        consumer = self.consumer
+        self.history.append(f"read {limit}")
+        try:
+            # An iterator that has read before may end at what it knew then.
+            if self._feed is not None:
+                self.counts["changes"] += len(consumer.apply(islice(self._feed, limit)))
+            if self._feed is None or limit is None:
+                self._feed = self.connection.changes(after=consumer.position, follow=False)
+                self.counts["changes"] += len(consumer.apply(islice(self._feed, limit)))
+        except pyrqlite.PositionLostError:
+            assert self._was_restored or self._is_trimmed(), "the position is lost without a reason"
+            self.counts["lost positions"] += 1
+            self.consumer, self._feed = Consumer(self.connection), None
+            self._read(limit)
+            return False
+        if limit is None:
+            consumer.position, self._feed, self._was_restored = self._feed.position, None, False
+        return True
+
+    def _is_trimmed(self) -> bool:
+        with opened(download(self.url)) as database:
+            oldest: int = database.execute("SELECT min(seq) FROM _pyrqlite_changes").get
+        return oldest > FeedPosition.parse(self.consumer.position or "").log.seq
+
+    def compare(self) -> None:
+        self._read(None)
+        self.consumer.check(tables_in(download(self.url)))
+        self.counts["comparisons"] += 1
+        self.history.clear()
+
+
+def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
+    """Run on an empty database, with a short log and small pages. Return what was done, and how often."""
+    with (
+        mock.patch.object(triggers, "KEPT_ROWS", 200),
+        mock.patch.multiple(pages, PAGE_ROWS=25 + seed % 50, PAGE_BYTES=200 * (1 + seed % 10)),
+        warnings.catch_warnings(action="ignore"),
+        closing(pyrqlite.connect(url, autocommit=True)) as connection,
+    ):
+        fuzzer = Fuzzer(url, connection, seed)
+        try:
+            fuzzer.run(statements)
+        except Exception as error:
+            with opened(download(url)) as database:
+                texts = "SELECT sql FROM sqlite_schema WHERE name GLOB '[tTn][0-9]*'"
+                schema = [str(sql) for (sql,) in database.execute(texts)]
+            error.add_note("\n".join([f"seed {seed}", *schema, *fuzzer.history]))
+            raise
+    return fuzzer.counts
+
+
+@contextmanager
+def _server(kind: str, foreign_keys: bool) -> Iterator[str]:
+    if kind == "embedded":
+        with EmbeddedServer(None, Options(fk=foreign_keys)) as server:
+            yield server.url
+        return
+    binary = find_rqlited()
+    assert binary is not None, "rqlited is not on the PATH"
+    with tempfile.TemporaryDirectory() as directory:
+        node = RqlitedNode(binary, Path(directory), NodeOptions(foreign_keys=foreign_keys))
+        node.start()
+        node.wait_ready()
+        try:
+            yield node.url
+        finally:
+            node.kill()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seed", type=int, default=1, help="of the first database")
+    parser.add_argument("--statements", type=int, default=5000)
+    parser.add_argument("--server", choices=["rqlited", "embedded"], default="rqlited")
+    parser.add_argument("--fk", action="store_true", help="enforce foreign keys")
+    options = parser.parse_args()
+    total: Counter[str] = Counter()
+    seed = options.seed
+    while (left := options.statements - total["statements"]) > 0:
+        # A new database now and then, so that a seed repeats a failure in a short time.
+        with _server(options.server, options.fk) as url:
+            total += fuzz(url, seed, min(left, 5000))
+        print(f"seed {seed}: no difference.", ", ".join(f"{n} {what}" for what, n in total.items()))
+        seed += 1
+
+
+if __name__ == "__main__":
+    main()

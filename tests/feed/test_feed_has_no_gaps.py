@@ -1,0 +1,259 @@
+"""A feed goes on after any position, or raises an error."""
+
+from __future__ import annotations
+
+import io
+import json
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, PositionLostError, ProgrammingError
+from pyrqlite._database.changes import pages
+from pyrqlite._transport import Transport
+from pyrqlite._transport.io import Request, Response
+from pyrqlite.node import Node
+from tests.feed.consumer import Consumer, begin, catch_up, download, outside, resets_in
+from tests.feed.fuzz import fuzz
+from tests.support.plain_http import send_once
+from tests.support.servers import ClusterFactory
+from tests.support.worlds import replace_transport
+from tests.transactions.clients import Counting, counting, query
+
+TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
+ROWS = "INSERT INTO t VALUES (1, 'x'), (2, 'y'), (3, 'z')"
+
+
+def restore(url: str, file: bytes) -> None:
+    assert send_once(url, "POST", "/db/load", file).status == 200
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        "(k, a)",
+        "(k PRIMARY KEY, a)",
+        "(k, a, PRIMARY KEY (a DESC, k COLLATE NOCASE)) WITHOUT ROWID",
+    ],
+)
+def test_a_crash_after_each_change(
+    url: str, consumer: Consumer, table: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pages, "PAGE_ROWS", 2)
+    keys = ["-9e999", "0.1", "'a'", "'B'", "'x''00'''", "x'00'"]
+    outside(url, f"CREATE TABLE t {table}", *(f"INSERT INTO t VALUES ({k}, 1)" for k in keys))
+    consumer.connection.admin.track()
+    assert [len(consumer.read(1)) for _ in range(4)] == [1] * 4
+    outside(url, "DELETE FROM t WHERE k = 0.1", "UPDATE t SET k = 'b' WHERE k = 'B'")
+    for _ in range(6):
+        consumer.read(1)
+    assert catch_up(url, consumer) == []
+
+
+def test_a_vacuum_resets_the_tables_without_a_key(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE, ROWS, "CREATE TABLE plain AS SELECT a FROM t")
+    outside(url, "DELETE FROM plain WHERE a = 'x'", "VACUUM")
+    assert resets_in(catch_up(url, consumer)) == ["plain"]
+
+
+def test_a_vacuum_during_a_copy(url: str, consumer: Consumer) -> None:
+    outside(
+        url, TABLE, ROWS, "CREATE TABLE plain AS SELECT a FROM t", "DELETE FROM plain WHERE a = 'x'"
+    )
+    consumer.connection.admin.track()
+    consumer.read(2)
+    outside(url, "VACUUM")
+    catch_up(url, consumer)
+
+
+def test_no_row_of_a_new_shape_comes_before_its_reset(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    outside(url, ROWS, "ALTER TABLE t ADD COLUMN b")
+    consumer.connection.execute("ALTER TABLE t ADD COLUMN c")
+    consumer.connection.execute("ALTER TABLE t ADD COLUMN d")
+    assert [change.is_reset for change in catch_up(url, consumer)] == [True, False, False, False]
+
+
+def test_a_restore_that_uses_a_number_again(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE, ROWS)
+    backup, write = download(url), "UPDATE t SET a = ? WHERE id = 1"
+    consumer.connection.execute(write, ["before"])
+    consumer.read()
+    restore(url, backup)
+    consumer.connection.execute(write, ["after"])
+    with pytest.raises(PositionLostError, match="restored"):
+        consumer.read()
+
+
+def test_a_restore_of_what_was_after_the_position(url: str, consumer: Consumer) -> None:
+    """The consumer has a row that is newer than the backup, although its position is older."""
+    begin(url, consumer, TABLE)
+    outside(url, ROWS)
+    backup = download(url)
+    outside(url, "UPDATE t SET a = 'later' WHERE id = 1")
+    assert consumer.read(1)[0].row == (1, "later")
+    restore(url, backup)
+    with pytest.raises(PositionLostError):
+        consumer.read()
+
+
+@pytest.mark.parametrize("is_sql", [False, True])
+def test_a_load_logs_a_reset(url: str, consumer: Consumer, is_sql: bool) -> None:
+    begin(url, consumer, TABLE, ROWS)
+    consumer.connection.admin.load(
+        io.BytesIO(ROWS.replace("INSERT", "REPLACE").encode() if is_sql else download(url))
+    )
+    assert resets_in(catch_up(url, consumer)) == ["t"]
+
+
+def test_a_node_that_replays_its_log_loses_no_position(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    outside(url, ROWS)
+
+    class Behind(Counting):
+        def send(self, node: Node, request: Request) -> Response:
+            if request.parameters.get("level") == "weak" and request.body:
+                request.body = request.body.replace(b"WHERE seq = ?3", b"WHERE 0 AND ?3")
+            return super().send(node, request)
+
+    def behind(inner: Transport) -> Transport:
+        return Behind(inner)
+
+    replace_transport(consumer.connection, behind)
+    assert len(catch_up(url, consumer)) == 3
+
+
+def test_a_poll_is_one_request(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    feed = consumer.connection.changes(after=consumer.position)
+    outside(url, "INSERT INTO t VALUES (1, 0)")
+    next(feed)
+    sent = counting(consumer.connection)
+    outside(url, "UPDATE t SET a = 1")
+    assert next(feed).row == (1, 1)
+    assert sent.paths == ["/db/query"]
+    assert sent.requests[-1].parameters.get("transaction")
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_values_are_exact(url: str, consumer: Consumer, is_copy: bool) -> None:
+    values = [
+        0.1 + 0.2,
+        1.0,
+        5e-324,
+        float("inf"),
+        2**63 - 1,
+        "[1]",
+        "x'00'",
+        "a\0b",
+        "\ufffd",
+        b"",
+        b"\xff",
+    ]
+    columns = ", ".join(f"c{n}" for n in range(140))
+    outside(url, f"CREATE TABLE t (k PRIMARY KEY, {columns}) WITHOUT ROWID")
+    consumer.connection.admin.track()
+    if not is_copy:
+        consumer.read()
+    consumer.connection.executemany(
+        "INSERT INTO t (k, c139) VALUES (?, ?)", zip(values, values, strict=True)
+    )
+    outside(url, "INSERT INTO t (k, c139) VALUES (CAST(x'ff' AS TEXT), CAST(x'ff' AS TEXT))")
+    found = {repr((*each.key, each.row["c139"])) for each in consumer.read() if each.row}
+    assert found == {repr((value, value)) for value in [*values, "\udcff"]}
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_a_page_is_limited_by_bytes(
+    url: str, consumer: Consumer, is_copy: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pages, "PAGE_BYTES", 15_000)
+    outside(url, TABLE)
+    consumer.connection.admin.track()
+    if not is_copy:
+        consumer.read()
+    outside(url, *["INSERT INTO t (a) VALUES (zeroblob(10000))"] * 9)
+    sizes: list[int] = []
+
+    class Measuring(Counting):
+        def send(self, node: Node, request: Request) -> Response:
+            response = super().send(node, request)
+            sizes.append(len(response.body))
+            return response
+
+    replace_transport(consumer.connection, Measuring)
+    assert len(catch_up(url, consumer)) == 9 + is_copy
+    assert 40_000 < max(sizes) < 45_000  # two blobs, in hexadecimal
+
+
+def test_a_position_is_only_for_its_tables(url: str, connection: Connection) -> None:
+    outside(url, TABLE, ROWS, "CREATE TABLE u (a)")
+    consumer = Consumer(connection, ["T"])
+    assert resets_in(consumer.read()) == ["t"]
+    assert (
+        query(connection, "SELECT 1 FROM sqlite_schema WHERE tbl_name = 'u' AND type = 'trigger'")
+        == []
+    )
+    for tables in (None, ["t", "u"]):
+        with pytest.raises(PositionLostError, match="follows only t"):
+            connection.changes(after=consumer.position, tables=tables)
+
+
+def test_the_position_of_a_quiet_table_moves_on(url: str, connection: Connection) -> None:
+    outside(url, TABLE, "CREATE TABLE quiet (a PRIMARY KEY)")
+    connection.admin.track()
+    consumer = Consumer(connection, ["quiet"])
+    consumer.read()
+    outside(url, ROWS)
+    assert consumer.read() == []
+    outside(url, "DELETE FROM _pyrqlite_changes WHERE k0 IS NOT 3", "INSERT INTO quiet VALUES (1)")
+    assert [change.key for change in consumer.read()] == [(1,)]
+
+
+def test_an_untracked_table_is_no_silence(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE, ROWS, "CREATE TABLE u (a PRIMARY KEY)")
+    named = Consumer(consumer.connection, ["t"])
+    named.read()
+    consumer.connection.admin.untrack("t")
+    assert [(change.table, change.is_reset) for change in consumer.read()] == [("t", True)]
+    with pytest.raises(PositionLostError, match="not tracked any more"):
+        named.read()
+    consumer.connection.admin.untrack()
+    with pytest.raises(PositionLostError, match="the log is gone"):
+        consumer.read()
+
+
+def test_a_damaged_position_is_refused(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    text = consumer.position or ""
+    wrong: list[Any] = ["", "1.", text[:-1], text.replace("W1s", "W1t"), json.dumps(text), 5]
+    for position in wrong:
+        with pytest.raises(ProgrammingError, match="is not a position"):
+            consumer.connection.changes(after=position)
+
+
+def test_random_statements(url: str) -> None:
+    assert fuzz(url, seed=1, statements=600)["comparisons"] > 3
+
+
+@pytest.mark.slow
+def test_random_statements_with_foreign_keys(enforcing: str) -> None:
+    assert fuzz(enforcing, seed=2, statements=4000)["restores"]
+
+
+@pytest.mark.slow
+def test_a_feed_outlasts_its_leader(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory(3)
+    nodes = ",".join(node.http_address for node in cluster.nodes)
+    with closing(pyrqlite.connect(f"http://{nodes}", autocommit=True)) as connection:
+        consumer = Consumer(connection)
+        begin(cluster.leader().url, consumer, TABLE, ROWS)
+        feed = connection.changes(after=consumer.position)
+        connection.execute("UPDATE t SET a = 1")
+        consumer.apply([next(feed)])
+        cluster.leader().kill()
+        connection.execute("DELETE FROM t WHERE id = 1")
+        assert [next(feed).row for _ in range(3)] == [(2, 1), (3, 1), None]
+        assert resets_in(catch_up(cluster.leader().url, consumer)) == []

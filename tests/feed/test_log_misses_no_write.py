@@ -1,0 +1,189 @@
+"""The triggers log each changed row, whoever writes it and however SQLite resolves a conflict."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import apsw
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._database.changes import tracking, triggers
+from pyrqlite._database.schema import renewed_schema
+from pyrqlite._transport.io import Request
+from tests.feed.consumer import Consumer, begin, catch_up, download, opened, outside, resets_in
+from tests.transactions.clients import counting, query
+
+TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
+ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"
+LONG_KEY = ", ".join("abcdefgh")
+# For each: a table, its rows, and a write that a simpler trigger would miss or refuse.
+WRITES = {
+    "or ignore": f"{TABLE}; {ROWS} | UPDATE OR IGNORE t SET a = 1; UPDATE OR IGNORE t SET a = 2",
+    "or abort": f"{TABLE}; {ROWS} | UPDATE OR ABORT t SET a = 1; UPDATE OR ABORT t SET a = 2",
+    "new key": f"{TABLE}; {ROWS} | UPDATE t SET id = 3 WHERE id = 1; UPDATE t SET oid = 4 WHERE id = 2",
+    "all rows": f"{TABLE}; {ROWS} | DELETE FROM t",
+    "unique": f"CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE, b); {ROWS} | REPLACE INTO t VALUES (3, 'x', 0)",
+    "update": f"{TABLE}; CREATE UNIQUE INDEX i ON t (a); {ROWS} | UPDATE OR REPLACE t SET a = 'x' WHERE id = 2",
+    "collation": f"{TABLE}; CREATE UNIQUE INDEX i ON t (a COLLATE NOCASE); {ROWS}"
+    " | REPLACE INTO t VALUES (3, 'X', 0)",
+    "expression": f"{TABLE}; CREATE UNIQUE INDEX i ON t (upper(a)); {ROWS} | REPLACE INTO t VALUES (3, 'X', 0)",
+    "partial": f"{TABLE}; CREATE UNIQUE INDEX i ON t (a) WHERE b = 1; {ROWS}; INSERT INTO t VALUES (3, 'x', 3)"
+    " | UPDATE OR REPLACE t SET b = 1 WHERE id = 3",
+    "guarded expression": f"{TABLE}; CREATE UNIQUE INDEX i ON t (a ->> 'n') WHERE json_valid(a);"
+    """ INSERT INTO t VALUES (1, '{"n":1}', 0)"""
+    """ | INSERT INTO t VALUES (2, 'no JSON', 0); REPLACE INTO t VALUES (3, '{"n": 1}', 0)""",
+    "default": f"CREATE TABLE t (id INTEGER PRIMARY KEY, a NOT NULL DEFAULT x UNIQUE, b); {ROWS}"
+    " | REPLACE INTO t VALUES (3, NULL, 0)",
+    "default key": "CREATE TABLE t (k TEXT NOT NULL DEFAULT 'x' PRIMARY KEY); INSERT INTO t VALUES ('a')"
+    " | UPDATE OR REPLACE t SET k = NULL",
+    "generated": f"CREATE TABLE t (id INTEGER PRIMARY KEY, a, b, g AS (b * 2) UNIQUE); {ROWS}"
+    " | UPDATE OR REPLACE t SET b = 1 WHERE id = 2",
+    "rowid": f"CREATE TABLE t (id TEXT PRIMARY KEY, a, b); {ROWS} | REPLACE INTO t (oid, id) VALUES (1, 'z')",
+    "other case": "CREATE TABLE t (k TEXT COLLATE NOCASE PRIMARY KEY); INSERT INTO t VALUES ('a'), ('b')"
+    " | REPLACE INTO t VALUES ('A'); UPDATE t SET k = 'B' WHERE k = 'b'",
+    "long key": f"CREATE TABLE t ({LONG_KEY}, PRIMARY KEY ({LONG_KEY})) WITHOUT ROWID;"
+    " INSERT INTO t VALUES (1, 2, 3, 4, 5, 6, 7, 8) | UPDATE t SET h = 9",
+    "named old": "CREATE TABLE old (id INTEGER PRIMARY KEY, a UNIQUE); INSERT INTO old VALUES (1, 1), (2, 2)"
+    " | UPDATE OR REPLACE old SET a = 1 WHERE id = 2",
+}
+
+
+@pytest.mark.parametrize("case", WRITES.values(), ids=WRITES)
+def test_a_write_of_another_program(url: str, consumer: Consumer, case: str) -> None:
+    setup, write = case.split(" | ")
+    begin(url, consumer, setup)
+    outside(url, write)
+    assert resets_in(catch_up(url, consumer)) == []
+
+
+def test_an_update_whose_cascade_deletes_its_own_row(enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+        consumer = Consumer(connection)
+        table = "CREATE TABLE t (id INTEGER PRIMARY KEY, up REFERENCES t ON DELETE CASCADE)"
+        begin(enforcing, consumer, table, "INSERT INTO t VALUES (1, NULL), (2, 1)")
+        outside(enforcing, "UPDATE OR REPLACE t SET id = 1 WHERE id = 2", may_fail=True)
+        assert catch_up(enforcing, consumer)
+
+
+def test_a_later_trigger_that_ignores(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    outside(url, "CREATE TRIGGER quiet AFTER INSERT ON t BEGIN SELECT RAISE(IGNORE); END")
+    consumer.read()
+    outside(url, ROWS)
+    assert len(catch_up(url, consumer)) == 2
+
+
+@pytest.mark.parametrize(
+    ("migration", "resets"),
+    [
+        ("ALTER TABLE t ADD COLUMN c DEFAULT 5", ["t"]),
+        ("CREATE UNIQUE INDEX i ON t (a); REPLACE INTO t VALUES (3, 'x', 0)", ["t"]),
+        (f"DROP TABLE t; {TABLE}; INSERT INTO t VALUES (7, 7, 7)", ["t"]),
+        ("DROP TABLE t", ["t"]),
+        ("ALTER TABLE t RENAME TO Other", ["t", "Other"]),
+        ("CREATE TABLE later AS SELECT 1 AS a", ["later"]),
+        ("CREATE INDEX i ON t (a); CREATE VIEW v AS SELECT 1", []),
+    ],
+)
+def test_ddl_resets_its_tables(
+    url: str, consumer: Consumer, migration: str, resets: list[str]
+) -> None:
+    begin(url, consumer, TABLE, ROWS)
+    outside(url, migration)
+    assert resets_in(catch_up(url, consumer)) == resets
+
+
+def test_the_log_has_keys_and_not_rows(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    outside(url, "INSERT INTO t VALUES (1, 'secret', 0)")
+    assert "secret" not in str(query(consumer.connection, "SELECT * FROM _pyrqlite_changes"))
+
+
+def test_no_trigger_is_made_for_an_old_definition(url: str, connection: Connection) -> None:
+    outside(url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a)", "CREATE UNIQUE INDEX i ON t (a)")
+    migrations = ["DROP INDEX i; ALTER TABLE t DROP COLUMN a"]
+
+    def migrate(request: Request) -> None:
+        if b"CREATE TRIGGER" in (request.body or b"") and migrations:
+            outside(url, migrations.pop())
+
+    counting(connection).before = migrate
+    connection.admin.track("t")
+    assert not migrations
+    outside(url, "INSERT INTO t VALUES (1)")
+
+
+def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) -> None:
+    outside(url, TABLE, "CREATE TABLE u (a)")
+    connection.admin.track()
+    outside(url, "DROP TABLE t", TABLE)
+    untracks = [str(each) for each in tracking.untrack("t")]
+
+    def untrack(request: Request) -> None:
+        if b"CREATE TRIGGER" in (request.body or b""):
+            outside(url, *untracks)
+
+    counting(connection).before = untrack
+    assert [*triggers.logged_tables(connection.run(renewed_schema(connection.session)))] == ["u"]
+
+
+@pytest.mark.parametrize("way", ["statements", "script", "transaction"])
+def test_a_column_can_be_dropped_after_its_index(url: str, consumer: Consumer, way: str) -> None:
+    begin(url, consumer, TABLE, ROWS, 'CREATE UNIQUE INDEX "By A" ON t (a)')
+    statements = ['DROP INDEX main."by a"', "ALTER TABLE t DROP COLUMN a"]
+    # It has other options, so it has not loaded the schema.
+    with closing(pyrqlite.connect(url, autocommit=way != "transaction", user="new")) as other:
+        for each in [";".join(statements)] if way == "script" else statements:
+            (other.executescript if way == "script" else other.execute)(each)
+        other.commit()
+    assert catch_up(url, consumer)[-1].row == (2, 2)
+
+
+def test_an_insert_does_not_scan_its_table(url: str, consumer: Consumer) -> None:
+    indexes = ["(a COLLATE NOCASE)", "(lower(a), b)", "(b) WHERE a > 0", "(-b) WHERE b > 0"]
+    rows = "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT 500) INSERT INTO t SELECT i, i, i FROM n"
+    created = (f"CREATE UNIQUE INDEX i{n} ON t {each}" for n, each in enumerate(indexes))
+    begin(url, consumer, TABLE, rows, *created)
+    steps: list[None] = []
+    with opened(download(url)) as database:
+        database.execute("SELECT * FROM t LIMIT 0").fetchall()
+        database.set_progress_handler(lambda: bool(steps.append(None)), 100)
+        database.execute("INSERT INTO t VALUES (0, 777, 777)")
+    assert len(steps) < 6
+
+
+def test_shadow_tables_get_no_triggers(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE, "CREATE VIRTUAL TABLE words USING fts5(a)")
+    with opened(download(url)) as database:
+        database.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+        with_triggers = (
+            "SELECT DISTINCT tbl_name FROM sqlite_schema WHERE type = 'trigger' ORDER BY 1"
+        )
+        assert database.execute(with_triggers).get == ["_pyrqlite_changes", "t"]
+    for name in ("words", "words_data"):
+        with pytest.raises(pyrqlite.ProgrammingError, match="cannot be tracked"):
+            consumer.connection.admin.track(name)
+
+
+def test_the_log_trims_itself(
+    url: str, consumer: Consumer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(triggers, "KEPT_ROWS", 10)
+    begin(url, consumer, TABLE, ROWS)
+    for _ in range(4):
+        outside(url, *["UPDATE t SET b = b + 1"] * 4)
+        assert len(catch_up(url, consumer)) == 2
+    outside(url, *["UPDATE t SET b = b + 1"] * 10)
+    assert query(consumer.connection, "SELECT count(*) < 20 FROM _pyrqlite_changes") == [(1,)]
+    with pytest.raises(pyrqlite.PositionLostError, match="has dropped"):
+        consumer.read()
+
+
+def test_a_dropped_log_is_made_again(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE)
+    outside(url, "DROP TABLE _pyrqlite_changes")
+    with pytest.raises(pyrqlite.PositionLostError):
+        consumer.read()
+    outside(url, ROWS)
