@@ -60,6 +60,24 @@ def new_customers(monkeypatch: pytest.MonkeyPatch, autocommit: bool = True) -> A
     return busy_writer(monkeypatch, connection.settings_dict["NAME"], insert, autocommit)
 
 
+def test_tracked_tables_are_migrated(tables: Any) -> None:
+    Customer.objects.create(name="ann")
+    tables.connection.admin.track()
+    *_, last = tables.connection.changes(tables=["shop_customer"], follow=False)
+    extra = changed(models.IntegerField(null=True), "extra")
+    wider = changed(models.CharField(max_length=90), "name")
+    with connection.schema_editor() as editor:
+        editor.add_field(Customer, extra)
+        editor.execute("CREATE UNIQUE INDEX together ON shop_customer (name, extra)")
+    with connection.schema_editor() as editor:
+        editor.execute("DROP INDEX together")
+        editor.remove_field(Customer, extra)
+        editor.alter_field(Customer, Customer._meta.get_field("name"), wider)
+    Customer.objects.create(name="bob")
+    feed = tables.connection.changes(after=last.position, tables=["shop_customer"], follow=False)
+    assert {change.row and change.row["name"] for change in feed} == {None, "ann", "bob"}
+
+
 class TestRebuild:
     @pytest.fixture(autouse=True)
     def _rows(self, tables: Any) -> None:

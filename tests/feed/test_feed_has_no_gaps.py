@@ -46,7 +46,7 @@ def test_a_crash_after_each_change(
     outside(url, f"CREATE TABLE t {table}", *(f"INSERT INTO t VALUES ({k}, 1)" for k in keys))
     consumer.connection.admin.track()
     assert [len(consumer.read(1)) for _ in range(4)] == [1] * 4
-    outside(url, "DELETE FROM t WHERE k = 0.1", "UPDATE t SET k = 'b' WHERE k = 'B'")
+    outside(url, "DELETE FROM t WHERE k = 0.1", "UPDATE t SET k = 'c' WHERE k = 'B'")
     for _ in range(6):
         consumer.read(1)
     assert catch_up(url, consumer) == []

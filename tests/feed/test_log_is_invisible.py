@@ -15,7 +15,7 @@ from alembic.operations import Operations
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import Connection
-from tests.feed.consumer import Consumer, begin, catch_up, download, opened, outside
+from tests.feed.consumer import Consumer, begin, catch_up, outside
 from tests.support.servers import fresh
 from tests.transactions.clients import counting, query
 
@@ -79,22 +79,19 @@ def test_untrack_leaves_nothing(url: str, connection: Connection) -> None:
     assert query(connection, OWN_OBJECTS) == []
 
 
-def test_a_dump_has_no_log(url: str, consumer: Consumer) -> None:
+def test_iterdump_has_no_log(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, WRITES[0])
-    dump = io.BytesIO()
-    consumer.connection.admin.backup(dump, fmt="sql")
-    assert b"_pyrqlite_" not in dump.getvalue()
+    with closing(pyrqlite.sqlite3.connect(url)) as database:
+        assert "_pyrqlite_" not in "".join(database.iterdump())
 
 
-def test_a_dump_of_another_tool_is_loaded_beside_a_log(url: str, consumer: Consumer) -> None:
+def test_a_dump_is_loaded_beside_a_log(url: str, consumer: Consumer) -> None:
     begin(url, consumer, "CREATE TABLE t (a, b, PRIMARY KEY (a, b))", "INSERT INTO t VALUES (1, 2)")
-    with opened(download(url)) as file, closing(sqlite3.connect(":memory:")) as plain:
-        plain.deserialize(file.serialize("main"))
-        dump = "\n".join(plain.iterdump())
+    consumer.connection.admin.backup(dump := io.BytesIO(), fmt="sql")
     fresh(url)
     with closing(pyrqlite.connect(url, autocommit=True, user="new")) as connection:
         connection.admin.track()
-        connection.admin.load(io.BytesIO(dump.encode()))
+        connection.admin.load(io.BytesIO(dump.getvalue()))
         outside(url, "INSERT INTO t VALUES (3, 4)")
         assert len(catch_up(url, Consumer(connection))) == 3
 
