@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from itertools import count
 
 import apsw
 import pytest
@@ -146,12 +147,12 @@ def test_an_insert_does_not_scan_its_table(url: str, consumer: Consumer) -> None
     rows = "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT 500) INSERT INTO t SELECT i, i, i FROM n"
     created = (f"CREATE UNIQUE INDEX i{n} ON t {each}" for n, each in enumerate(indexes))
     begin(url, consumer, TABLE, rows, *created)
-    steps: list[None] = []
+    steps = count()
     with opened(download(url)) as database:
         database.execute("SELECT * FROM t LIMIT 0").fetchall()
-        database.set_progress_handler(lambda: bool(steps.append(None)), 100)
+        database.set_progress_handler(lambda: next(steps) < 0, 100)
         database.execute("INSERT INTO t VALUES (0, 777, 777)")
-    assert len(steps) < 6
+    assert next(steps) < 6
 
 
 def test_shadow_tables_get_no_triggers(url: str, consumer: Consumer) -> None:
