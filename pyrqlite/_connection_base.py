@@ -91,6 +91,7 @@ class BaseConnection(Generic[R]):
             None  # for the repr in a report, if the next line fails
         )
         self._session = self._new_session()
+        self._has_file = self._session.database.local is not None
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> EngineSession:

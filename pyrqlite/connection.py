@@ -14,7 +14,8 @@ from pyrqlite._connection_base import BaseConnection
 from pyrqlite._database.attempts import Attempts
 from pyrqlite._database.database import Database, acquire, release
 from pyrqlite._database.read import last_write
-from pyrqlite._database.session import pending_writes
+from pyrqlite._database.session import CallOptions, Outcome, pending_writes
+from pyrqlite._engine.at_once import read_at_once
 from pyrqlite._engine.control import (
     abandon_block,
     close_block,
@@ -112,6 +113,18 @@ class Connection(BaseConnection[R]):
         except BaseException:
             self._record_interruption()
             raise
+
+    def _read_at_once(
+        self, operation: str | Template, parameters: Parameters | None, options: CallOptions
+    ) -> Outcome | None:
+        """Return the rows of a query from the local file; None if it needs `run`."""
+        session = self._session
+        if session is None or type(operation) is not str or listeners:
+            return None
+        if session.mode.autocommit and session.transaction is None:
+            return read_at_once(session, operation, parameters, options)
+        with self._lock:
+            return read_at_once(session, operation, parameters, options)
 
     def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any

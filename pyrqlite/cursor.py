@@ -26,6 +26,8 @@ class Cursor(BaseCursor[R]):
     """Runs statements and returns their rows: the cursor of PEP 249, with the additions of `sqlite3`."""
 
     _connection: Connection
+    # A local file may answer without `_execute`.
+    _reads_at_once = True
 
     @property
     def connection(self) -> Connection:
@@ -59,7 +61,14 @@ class Cursor(BaseCursor[R]):
         Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
         has to run again.
         """
-        return self._connection.run(self._execute(operation, parameters, options))
+        connection = self._connection
+        if connection._has_file and self._reads_at_once and not (options or self._closed):
+            outcome = connection._read_at_once(operation, parameters, self._defaults)
+            if outcome is not None:
+                self._begin(operation, options)
+                self._show(outcome)
+                return self
+        return connection.run(self._execute(operation, parameters, options))
 
     def stream(
         self,

@@ -138,6 +138,7 @@ class Layout:
         self.any_deleted = self.by_existence.unspecified
         self.shape: Callable[[tuple[str, ...]], Shape] = lru_cache(128)(partial(Shape, self))
         self.fetch_query = lru_cache(128)(self._fetch_query)
+        self.row_query = lru_cache(16)(self._row_query)
 
     def picker(self, names: Iterable[str]) -> Picker:
         """Return the function that takes these columns from a row."""
@@ -218,6 +219,11 @@ class Layout:
             f"(SELECT coalesce(group_concat({row}, char(44, 10)), '') FROM {source}), 0) AS r "
             f"FROM (SELECT {size} AS size FROM {source} LIMIT {limits.rows + 1})"
         )
+
+    def _row_query(self, key: tuple[str, ...], most_bytes: int) -> str:
+        """Return the query for the row with a key, unpacked. A larger row is left out."""
+        columns = ", ".join(map(_strict, self.columns))
+        return f"SELECT {columns} FROM {self.shape(key).source} AND {self._size} <= {most_bytes}"
 
     @cached_property
     def move(self) -> str:

@@ -22,8 +22,8 @@ _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 def local_text(statement: Statement, schema: Schema) -> str:
     """Return the text that gives the server's rows in a file with this schema. Raises NeedsServer."""
     query = statement.tree
-    if statement.locks or not isinstance(query, tree.Query):
-        raise NeedsServer("it is not a plain query")
+    if not isinstance(query, tree.Query):
+        raise NeedsServer("the driver cannot read its syntax")
     for node in _with_definitions(query, schema):
         check_alike(node)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.Call)):

@@ -28,6 +28,7 @@ from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
+from pyrqlite._transaction.local_file import find_one_time
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import SHOWN
 from pyrqlite._transaction.rowids import needs_reset, resolve_rowids
@@ -67,9 +68,11 @@ class Commit:
         Raises SerializationError if the transaction would read something else now; then nothing is applied.
         """
         log = self._log
-        if self._workspace is not None:
-            self._workspace.covers.read_options = None  # no last look would follow such a fetch
+        if self._workspace is not None and log.has_read_follower:
+            self._workspace.covers.leave_follower()  # no last look would follow a further fetch
         if not log.writes:
+            if log.has_read_follower:
+                find_one_time(self._session, log)
             if self._has_doubts or not log.read_set.has_one_time:
                 yield from self._validate()
             yield from self._lock.release()

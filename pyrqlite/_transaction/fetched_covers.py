@@ -70,6 +70,8 @@ class FetchedCovers:
     def leave_follower(self) -> list[CoverStep]:
         """Ask only the leader from now on. Return all covers, which the caller has to validate."""
         self._avoids_follower = True
+        if self._log.has_read_follower:
+            self._log.forget_seeds()
         return [*self.steps.values()]
 
     def doubted(self) -> list[CoverStep]:

@@ -8,24 +8,166 @@
     all reads under a lock                         prevents no conflict
 
 In place of a probe, the file runs its earlier queries again. If they have the same rows, the time moves on.
+
+To make a step of a read takes longer than the read. So while a transaction only reads, that waits until another
+statement or the commit needs the log.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from pyrqlite._database.local.file_freshness import FileFreshness
-from pyrqlite._database.local.node_file import FileAnswer, FileRead
-from pyrqlite._database.local.read import read_together, refresh_local
-from pyrqlite._database.session import CallOptions, Session
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._database.local.node_file import FileAnswer, FileQuery, FileRead
+from pyrqlite._database.local.read import local_query, read_together, refresh_local
+from pyrqlite._database.session import CallOptions, Outcome, Session, call_options
+from pyrqlite._plan.access import Access
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.regions import ANYTHING, Region
+from pyrqlite._protocol.messages import Item, Result, Rows, item
+from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.answers import take_time
 from pyrqlite._transaction.digest import encode, size_of
+from pyrqlite._transaction.fetch import IN_PASSING
 from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.steps import Step, repeated_rows
 from pyrqlite._transport.io import Flow
 
 # To run more queries again takes longer than a probe at a near leader. So many steps or bytes count as one more.
 _MOST_QUERIES, _STEPS_OF_QUERY, _BYTES_OF_QUERY = 200, 500, 4096
+
+# A connection that only reads may never commit.
+_MOST_WAITING, _MOST_WAITING_BYTES = 20_000, 16 << 20
+
+
+def read_file(
+    session: Session,
+    log: Log,
+    plan: ReadPlan,
+    query: Query,
+    access: Access,
+    options: CallOptions,
+    *,
+    needs_one_time: bool,
+) -> Outcome | None:
+    """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
+    local = session.database.local
+    # The commit has to be able to run it again.
+    if plan.is_volatile or (plan.calls.all and not options.freeze) or ANYTHING in access.read_set:
+        return None
+    if local is None or local.file is None or not (planned := local_query(session, local, query)):
+        return None
+    reads: list[FileRead] = [(planned, query.values)]
+    if access.keys is not None:
+        reads.append(local.file.read_of(access.keys))
+    elif not plan.calls.all:
+        planned.may_wait = True
+    # A transaction that writes often changes what it reads next, and then needs the whole row.
+    seed, cover = plan.seed, None
+    if log.writes and seed and seed.row is None and (cover := seed.scan.only_cover(query.values)):
+        text = seed.scan.layout.row_query(cover.columns, IN_PASSING.bytes)
+        reads.append(local.file.read_of([text, *cover.values]))
+    answer = ask_file(session, local, log, reads, options, needs_one_time=needs_one_time)
+    if answer is None:
+        return None
+    rows, keys = answer.results[0], answer.results[1] if access.keys is not None else []
+    if keys and log.writes and log.has_changed(access.with_keys(keys)):
+        return None
+    step = _add_step(session, log, plan, access, reads[0], rows, keys, answer.state.time)
+    if seed and seed.of_fetch and cover and (whole := answer.results[-1]):
+        log.add_seed(seed.of_fetch, query.values, whole, step, size_of(whole))
+    elif seed:
+        log.add_seed(seed, query.values, rows, step, step.size)
+    return Outcome(planned.columns, rows, len(rows))
+
+
+def read_waiting(
+    session: Session, local: FileFreshness, log: Log, query: Query, options: CallOptions
+) -> Outcome | None:
+    """Do the same, but let its step wait for `log_waiting`. The log `has_only_reads`, of any times."""
+    planned = local_query(session, local, query)
+    if planned is None or not planned.may_wait:
+        return None
+    read = planned, query.values
+    if (answer := read_together(session, local, (read,), options)) is None:
+        return None
+    (_, time, version), [rows] = answer.state, answer.results
+    used = log.schema
+    if version not in used.versions:
+        cache = session.database.schema_cache
+        if used.versions or not used.follow_cache(cache):
+            return None
+        if not used.base or (version != used.base.version and version not in cache.other_versions):
+            return None
+        used.add_version(version)
+    if log.add_waiting(read, rows, time) > _MOST_WAITING_BYTES:
+        log_waiting(session, log)
+    elif len(log.waiting) > _MOST_WAITING:
+        _merge_waiting(log)
+    return Outcome(planned.columns, rows, len(rows))
+
+
+def log_waiting(session: Session, log: Log) -> None:
+    """Make steps of the reads that wait."""
+    for read, rows, time in log.waiting:
+        plan = _plan_of(log, read[0])
+        access = plan.access_for([read[1]])
+        if access.keys is not None:  # nobody has asked for them
+            access = plan.access.wide
+        step = _add_step(session, log, plan, access, read, rows, [], time)
+        if plan.seed is not None:
+            log.add_seed(plan.seed, read[1], rows, step, step.size)
+        _remember(log, [read], [rows], 0)
+        session.database.clock.record(time)
+    log.forget_waiting()
+
+
+def find_one_time(session: Session, log: Log) -> None:
+    """Try to show without the leader that a transaction which has only read has one time."""
+    if log.waiting:
+        time = log.waiting[0][2]
+        if time == log.waiting[-1][2] and log.read_set.holds_at(time):
+            return
+        log_waiting(session, log)
+    local = session.database.local
+    if local is not None and log.file_reads is not None and not log.read_set.has_one_time:
+        ask_file(session, local, log, (), call_options(session.options), needs_one_time=True)
+
+
+def _merge_waiting(log: Log) -> None:
+    """Keep only the tables of very many reads."""
+    queries = {query.text: query for (query, _), _, _ in log.waiting}
+    accesses = [_plan_of(log, query).access.wide for query in queries.values()]
+    log.merge_waiting(frozenset[Region]().union(*(access.wide for access in accesses)))
+
+
+def _plan_of(log: Log, query: FileQuery) -> ReadPlan:
+    """Return the plan of a read that has waited, and let the transaction rest on its definitions."""
+    assert query.plan is not None
+    plan = ReadPlan.of(query.plan.statement, log.schema.base)
+    log.schema.use(plan.asserted_names, log.schema.base)
+    return plan
+
+
+def _add_step(
+    session: Session,
+    log: Log,
+    plan: ReadPlan,
+    access: Access,
+    read: FileRead,
+    rows: Rows,
+    keys: Rows,
+    time: int,
+) -> Step:
+    query, values = read
+    width = len(query.columns)
+    text = plan.repetition(width, not session.database.capabilities.has_exact_json_reals)
+    items = [item(text, values)] if access.keys is None else [access.keys, item(text, values)]
+    step = Step(plan.statement.text, access, items, partial(repeated_rows, width), rows, time)
+    step.is_ordered, step.is_ordinary, step.size = plan.is_ordered, plan.is_ordinary, size_of(rows)
+    log.add_read(step, keys)
+    return step
 
 
 def ask_file(
@@ -53,17 +195,22 @@ def ask_file(
             log.forget_file_reads()
             return None
         log.read_set.move_to(answer.state.time)
-        answer = answer._replace(results=answer.results[: len(reads)], steps=0)
-    if earlier is not None:
-        earlier.reads += reads
-        earlier.results += answer.results
-        earlier.cost += len(reads) + answer.steps // _STEPS_OF_QUERY
-        earlier.cost += sum(map(size_of, answer.results)) // _BYTES_OF_QUERY
-        if earlier.cost > _MOST_QUERIES:
-            log.forget_file_reads()
+        answer = FileAnswer(answer.state, answer.results[: len(reads)], 0)
+    _remember(log, reads, answer.results, answer.steps)
     log.mark_follower_read()
     take_time(session, log, answer.state.time, answer.state.schema_version, is_of_leader=False)
     return answer
+
+
+def _remember(log: Log, reads: Sequence[FileRead], results: Sequence[Rows], steps: int) -> None:
+    """Keep queries to run them again, unless that would take too long."""
+    if (earlier := log.file_reads) is not None:
+        earlier.reads += reads
+        earlier.results += results
+        size = sum(map(size_of, results))
+        earlier.cost += len(reads) + steps // _STEPS_OF_QUERY + size // _BYTES_OF_QUERY
+        if earlier.cost > _MOST_QUERIES:
+            log.forget_file_reads()
 
 
 def fetch_from_file(
@@ -78,9 +225,5 @@ def fetch_from_file(
     answer = ask_file(session, local, log, reads, options, needs_one_time=True)
     if answer is None:
         return None
-    return answer.state.time, [*map(as_result, answer.results)]
-
-
-def as_result(rows: Sequence[Sequence[object]]) -> Result:
-    """Return rows of a file as a node would."""
-    return Result(None, [], [*map(list, rows)], None, 0, None)
+    results = [Result(None, [], [*map(list, rows)], None, 0, None) for rows in answer.results]
+    return answer.state.time, results

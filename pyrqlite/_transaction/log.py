@@ -20,6 +20,7 @@ from pyrqlite._plan.sandbox_plan import Seed
 from pyrqlite._protocol.messages import Item, Rows
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._transaction.deferred_copies import DeferredCopies
+from pyrqlite._transaction.digest import size_of
 from pyrqlite._transaction.own_keys import GivenKeys, OwnKeys
 from pyrqlite._transaction.read_set import ASSUMED, SHOWN, ReadSet
 from pyrqlite._transaction.seeds import Seeds
@@ -31,7 +32,7 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingErr
 _MOST_READ_ONLY_STEPS = 20_000
 # A larger result is replaced by its digest at once, unless it is in a file.
 _MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
-_SMALL_ROW = 256  # bytes
+_SMALL_ROW, _BYTES_OF_ROW = 256, 100  # bytes
 _NO_REGIONS = frozenset[Region]()
 _SERIALIZABLE = Isolation.SERIALIZABLE
 
@@ -87,6 +88,9 @@ class Log:
         self.has_read_follower = False
         # All that the steps rest on, as long as a local file has given that, and it is little.
         self.file_reads = FileReads() if has_file else None
+        # Reads of a local file that are no steps yet, each with its rows and its time; and their bytes.
+        self.waiting: list[tuple[FileRead, Rows, int]] = []
+        self._waiting_size = 0
         # One of `writes` is neither DDL nor a write of rows.
         self.has_pragma = False
         # Whether all writes run with foreign keys off, and whether the commit then checks all of those.
@@ -116,6 +120,11 @@ class Log:
     def is_empty(self) -> bool:
         """Whether there is nothing to apply, to validate or to roll back to."""
         return not (self.has_used_data or self.savepoints)
+
+    @property
+    def has_only_reads(self) -> bool:
+        """Whether it has never had a write or a sandbox, and has no savepoint."""
+        return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
     def without_statements(self) -> Log:
         """Return a log with only the savepoints and settings of this one."""
@@ -156,6 +165,25 @@ class Log:
         self.add_result(step, keys, is_wide=step.is_error, is_partial=is_partial)
         if len(self.steps) > _MOST_READ_ONLY_STEPS:
             self._compact()
+
+    def add_waiting(self, read: FileRead, rows: Rows, time: int) -> int:
+        """Keep a read of a local file, and return about how many bytes all that wait have."""
+        self.waiting.append((read, rows, time))
+        self._has_results = self.has_used_data = self.has_read_follower = True
+        self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
+        return self._waiting_size
+
+    def forget_waiting(self) -> None:
+        """Record that the reads that have waited are steps now."""
+        self.waiting, self._waiting_size = [], 0
+
+    def merge_waiting(self, regions: frozenset[Region]) -> None:
+        """Replace the reads that wait by these regions, and all steps by theirs."""
+        for _, _, time in (self.waiting[0], self.waiting[-1]):
+            self.read_set.add(Step("", NO_ACCESS, time=time), regions, SHOWN)
+        self._merge()
+        self.forget_waiting()
+        self.forget_file_reads()
 
     def add_error(self, step: Step, error: DatabaseError) -> None:
         """Append a statement that has failed on the server. The cause is the schema, or any row."""
@@ -212,6 +240,10 @@ class Log:
         """Keep the rows of a plain read for the workspace. They have about so many bytes."""
         self.seeds.add(seed, values, rows, read, size)
 
+    def forget_seeds(self) -> None:
+        """Drop the rows that were kept for the workspace."""
+        self.seeds = Seeds()
+
     def defer(self, write: Write) -> None:
         """Leave the next write out of dry runs."""
         self.deferred.add(write)
@@ -257,6 +289,9 @@ class Log:
         """Replace very many reads by their regions. A change in those is then a conflict, without a comparison."""
         if len(self.steps) <= _MOST_READ_ONLY_STEPS or self._tables_of_writes or self._keeps_all:
             return
+        self._merge()
+
+    def _merge(self) -> None:
         self.compacted = Step("", NO_ACCESS, is_repeatable=False)
         self.read_set.merge(self.compacted)
         names = [savepoint.name for savepoint in self.savepoints]

@@ -14,18 +14,16 @@ from itertools import filterfalse
 
 from pyrqlite._database import versions
 from pyrqlite._database.dry_run import DryRun
-from pyrqlite._database.local.file_freshness import FileFreshness
-from pyrqlite._database.local.node_file import FileRead
-from pyrqlite._database.local.read import local_query, refresh_local
+from pyrqlite._database.local.read import refresh_local
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.read import decode, read, read_plain, read_rows, send_read
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, access_of_key_check
 from pyrqlite._plan.covers import Cover, NeedsServer, Row
-from pyrqlite._plan.packing.read import SpooledRows, check_texts, unpack_spooled
+from pyrqlite._plan.packing.read import SpooledRows, check_texts
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.regions import ANYTHING, is_unspecified_rows
+from pyrqlite._plan.regions import is_unspecified_rows
 from pyrqlite._plan.sandbox_plan import Seed
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
@@ -41,11 +39,11 @@ from pyrqlite._transaction.fetch import (
     fetched_rows,
     send_as_one,
 )
-from pyrqlite._transaction.local_file import as_result, ask_file
+from pyrqlite._transaction.local_file import read_file
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read_set import VersionProbe
 from pyrqlite._transaction.sandboxed import read_locally
-from pyrqlite._transaction.steps import Step
+from pyrqlite._transaction.steps import Step, repeated_rows
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, OperationalError
@@ -119,7 +117,12 @@ class _Read:
                 frozenset(filterfalse(is_unspecified_rows, read_set))
             )
         if not self._log.has_changed(read_set):
-            outcome = yield from self._read_stored(options)
+            local, outcome = self._session.database.local, None
+            if local is not None and options.allows_local and transaction.accepts_file():
+                outcome = self._ask_file(query := self._query, options)
+                if outcome is None and (yield from refresh_local(self._session, local, query)):
+                    outcome = self._ask_file(query, options)
+            outcome = outcome or (yield from self._ask_server(options))
             if outcome is not None:
                 return outcome
         if not self._is_logged:
@@ -132,30 +135,40 @@ class _Read:
             transaction.dry_runs.set_cause(prepared.original.text, reason, self._access)
         return (yield from self._in_dry_run(options))
 
-    def _read_stored(self, options: CallOptions) -> Flow[Outcome | None]:
+    def _ask_file(self, query: Query, options: CallOptions) -> Outcome | None:
+        plan, needs_one_time = self._prepared.completed, self._transaction.needs_one_time()
+        assert type(plan) is ReadPlan
+        return read_file(
+            self._session,
+            self._log,
+            plan,
+            query,
+            self._access,
+            options,
+            needs_one_time=needs_one_time,
+        )
+
+    def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
         """Return the rows of a plain read; None if that could miss a write of the transaction."""
-        session, log, access = self._session, self._log, self._access
-        local, outcome = session.database.local, None
-        if local is not None and options.allows_local and self._transaction.accepts_file():
-            query, snapshot = self._query, Snapshot()
-            outcome = self._ask_file(local, query, options, snapshot)
-            if outcome is None and (yield from refresh_local(session, local, query)):
-                outcome = self._ask_file(local, query, options, snapshot)
-        if outcome is None:
-            snapshot = self._new_snapshot()
-            sent, probe = _before_stored(session, self._transaction, options, snapshot)
+        session, log, access, snapshot = (
+            self._session,
+            self._log,
+            self._access,
+            self._new_snapshot(),
+        )
+        sent, probe = _before_stored(session, self._transaction, options, snapshot)
+        try:
             try:
-                try:
-                    outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
-                    outcome = outcome or (yield from read(session, self._query, sent, snapshot))
-                finally:
-                    _after_stored(session, log, sent, snapshot, probe)
-            except DatabaseError as error:
-                # The transaction may have replaced the value that the query fails for.
-                if snapshot.answered and log.has_changed(access.wide):
-                    return None
-                self._add_error(error, snapshot, follows_writes=False)
-                raise
+                outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
+                outcome = outcome or (yield from read(session, self._query, sent, snapshot))
+            finally:
+                _after_stored(session, log, sent, snapshot, probe)
+        except DatabaseError as error:
+            # The transaction may have replaced the value that the query fails for.
+            if snapshot.answered and log.has_changed(access.wide):
+                return None
+            self._add_error(error, snapshot, follows_writes=False)
+            raise
         if self._keys is not None and log.writes:
             met = access.with_keys(snapshot.results[self._keys].check().values)
             if log.has_changed(met):
@@ -165,31 +178,6 @@ class _Read:
             if self._seed is not None:
                 self._sow(self._seed, outcome, snapshot, step)
         return outcome
-
-    def _ask_file(
-        self, local: FileFreshness, query: Query, options: CallOptions, snapshot: Snapshot
-    ) -> Outcome | None:
-        """Return the rows from a local file, and fill in the snapshot; None if a node has to answer."""
-        session, access, plan = self._session, self._access, self._prepared.completed
-        # The commit has to be able to run it again.
-        if (
-            plan.is_volatile
-            or (plan.calls.all and not options.freeze)
-            or ANYTHING in access.read_set
-        ):
-            return None
-        if (planned := local_query(session, local, query)) is None or local.file is None:
-            return None
-        reads: list[FileRead] = [(planned, query.values)]
-        if access.keys is not None:
-            reads.append(local.file.read_of(access.keys))
-        needs_one_time = self._transaction.needs_one_time()
-        answer = ask_file(session, local, self._log, reads, options, needs_one_time=needs_one_time)
-        if answer is None:
-            return None
-        rows, *keys = answer.results
-        snapshot.results = [*map(as_result, ([answer.state[1:]], *keys))]
-        return Outcome(planned.columns, rows, len(rows))
 
     def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
         prepared = self._prepared
@@ -280,7 +268,7 @@ class _Read:
         plan, width = completed.variant(prepared.statement), len(outcome.columns or ())
         assert type(plan) is ReadPlan
         repetition = plan.repetition(width, not database.capabilities.has_exact_json_reals)
-        read_again = partial(_repeated_rows, width)
+        read_again = partial(repeated_rows, width)
         if self._objects is not None:
             objects = _user_objects(results[self._objects])
             read_again = partial(_repeated_count, objects, outcome.rows, width)
@@ -345,17 +333,13 @@ def _after_stored(
         take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
 
 
-def _repeated_rows(width: int, results: Sequence[Result]) -> Told:
-    return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
-
-
 def _user_objects(result: Result) -> Objects:
     return of_user(objects_in(result.check().values[0][0]))
 
 
 def _repeated_count(objects: Objects, told: Told, width: int, results: Sequence[Result]) -> Told:
     """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
-    return told if _user_objects(results[0]) == objects else _repeated_rows(width, results)
+    return told if _user_objects(results[0]) == objects else repeated_rows(width, results)
 
 
 def read_plain_in(

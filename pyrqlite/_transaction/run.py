@@ -16,6 +16,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transaction.answers import ask_version, follow_schema
 from pyrqlite._transaction.foreign_keys import turn_keys_off
 from pyrqlite._transaction.keys import refuse_sequence_read
+from pyrqlite._transaction.local_file import log_waiting
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read import read_in, read_plain_in
 from pyrqlite._transaction.read_set import ASSUMED
@@ -51,6 +52,8 @@ def execute_in(
         _refuse_queue(options)
     earlier_writes, cache = len(transaction.log.writes), session.database.schema_cache
     try:
+        if transaction.log.waiting:
+            log_waiting(session, transaction.log)
         if session.mode.like_sqlite3 or session.contended_names:
             yield from _lock_first(session, transaction, statement)
         for may_repeat in _MAY_REPEAT:

@@ -11,6 +11,7 @@ from pyrqlite._database.outcome import PendingRowid
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.covers import Cover, Row
 from pyrqlite._plan.key_changes import ANY_KEYS, KeyChanges
+from pyrqlite._plan.packing.read import unpack_spooled
 from pyrqlite._plan.regions import EVERYTHING, Region
 from pyrqlite._plan.resolutions import raised_resolutions, trigger_definitions
 from pyrqlite._plan.sandbox_plan import SandboxPlan
@@ -30,6 +31,11 @@ LARGE_RESULT = 1 << 20
 # What a dry run has around statements that must leave nothing behind.
 BEGIN_UNDONE = "SAVEPOINT _pyrqlite_undone"
 END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
+
+
+def repeated_rows(width: int, results: Sequence[Result]) -> Told:
+    """Return the rows in the last of these results, which is that of a `ReadPlan.repetition`."""
+    return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
 @dataclass(slots=True, eq=False)

@@ -343,6 +343,16 @@ class Transaction:
             and not self._session.has_conflicted
         )
 
+    def lets_reads_wait(self) -> bool:
+        """Return whether nothing looks at the reads of a local file before another statement, or the commit."""
+        session = self._session
+        return (
+            self.takes_statements
+            and self.log.has_only_reads
+            and not (self.is_explicit or self.migration or session.contended_names)
+            and self.accepts_file()
+        )
+
     def accepts_follower(self) -> bool:
         """Return whether writes may run on the rows of a follower or of a local file, in the same way."""
         return (

@@ -25,7 +25,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import partial
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -80,26 +80,21 @@ class FileQuery:
     plan: ReadPlan | None = None  # of the program's query, by the schema of the file
     counts_table: bool = False
     paused_until: float = 0.0  # by monotonic()
+    # A transaction can make a step of it later: it needs no keys from the same snapshot.
+    may_wait: bool = False
 
 
 # A query and its values.
 FileRead = tuple[FileQuery, Sequence[Value]]
 
 
-class FileAnswer(NamedTuple):
+@dataclass(slots=True)
+class FileAnswer:
     """The rows of several queries, all from one snapshot."""
 
     state: FileState
     results: list[Rows]
     steps: int  # about so many of SQLite's machine
-
-
-@dataclass(slots=True)
-class _Verdict:
-    """Whether the file can answer a query. It is filled in under the lock, and read without it."""
-
-    is_made: bool = False
-    query: FileQuery | None = None  # None if it cannot
 
 
 class NodeFile:
@@ -113,7 +108,8 @@ class NodeFile:
         self.users = 0
         # How often it was opened or closed, and how many reads it has answered.
         self.generation = self.answers = 0
-        self._verdict = lru_cache(_MOST_PLANS)(lambda text: _Verdict())
+        # By their texts; None for those that it cannot answer. It changes under the lock, and is read without it.
+        self.queries: dict[str, FileQuery | None] = {}
         self._connection: apsw.Connection | None = None
         self._identity: tuple[int, ...] = ()
         self._schema = Schema(0, False, {}, {}, {})
@@ -129,9 +125,9 @@ class NodeFile:
 
     def query_for(self, query: Query) -> FileQuery | None:
         """Return the form in which the file runs a query of the program."""
-        if query.statement is not query.original:
+        if query.statement is not query.original or query.original.locks:
             return None  # it has values or functions that only the server understands
-        found = self._verdict(query.original.text).query or self._run(
+        found = self.queries.get(query.original.text) or self._run(
             self._find_query, query.original, opens=True
         )
         if found is not None and found.paused_until and monotonic() < found.paused_until:
@@ -207,7 +203,9 @@ class NodeFile:
         state, results = self._state, None
         # Most reads find the file as it was, and that shows without a transaction and a query for the state.
         if reads and state.time >= time and state.database == database:
-            results = [self._rows(connection, query, values) for query, values in reads]
+            results = []
+            for query, values in reads:
+                results.append(self._rows(connection, query, values))
         if results is None or connection.data_version() != self._data_version:
             connection.execute("BEGIN")
             state, results = self._look(connection), None
@@ -247,17 +245,18 @@ class NodeFile:
 
     def _find_query(self, connection: apsw.Connection, statement: Statement) -> FileQuery | None:
         self._check_schema(connection)  # a table that was missing may be there now
-        verdict = self._verdict(statement.text)
-        if not verdict.is_made:
-            verdict.is_made = True
-            verdict.query = FileQuery(
+        if statement.text not in self.queries:
+            if len(self.queries) >= _MOST_PLANS:
+                self.queries = {}
+            self.queries[statement.text] = None  # unless the next line succeeds
+            self.queries[statement.text] = FileQuery(
                 local_text(statement, self._schema),
                 self.generation,
                 _columns_of(connection, statement),
                 ReadPlan(statement, self._schema),
                 counts_table(statement),
             )
-        return verdict.query
+        return self.queries[statement.text]
 
     # The connection
 
@@ -339,7 +338,7 @@ class NodeFile:
         with self._lock:
             connection, self._connection = self._connection, None
             self._state, self._data_version = _NO_STATE, -1
-            self._verdict.cache_clear()
+            self.queries = {}
             if connection is not None:
                 self.generation += 1
                 connection.close()

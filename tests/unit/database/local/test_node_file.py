@@ -395,7 +395,7 @@ def test_rows_and_state_are_of_one_snapshot(file: NodeFile, node: sqlite3.Connec
         node.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
         answer = file.read_together([clock, clock], *KNOWN)
         assert answer is not None
-        assert answer[:2] == (FileState(5, time, version), [[(time,)]] * 2)
+        assert (answer.state, answer.results) == (FileState(5, time, version), [[(time,)]] * 2)
     assert file.read_together([clock], 5, 12) is None
     assert file.read_together([clock], 6, 10) is None
 
