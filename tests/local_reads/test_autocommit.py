@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyrqlite
-from pyrqlite import InterfaceError
+from pyrqlite import InterfaceError, _file_poller
 from pyrqlite._database.local import file_freshness, node_file
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.transactions.clients import Connect, counting, query
@@ -31,6 +31,23 @@ def test_reads_send_nothing(connect: Connect, path: str) -> None:
     connection.execute("UPDATE t SET name = 'b' WHERE id = 1")
     assert query(connection, BY_KEY, 1)[0][1] == "b"
     assert sent.paths == ["/db/execute"]
+
+
+def test_a_known_query_does_all_that_a_new_one_does(connect: Connect, path: str) -> None:
+    connection, by_name = connect(local=path), "SELECT name FROM t WHERE name LIKE :name"
+    connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
+    cursor = connection.cursor()
+    for _ in range(2):
+        assert cursor.execute(by_name, {"name": "A"}).fetchall() == [("a",)]
+        assert cursor.column_names == ("name",)
+    with pytest.raises(pyrqlite.ProgrammingError):
+        cursor.execute(by_name, {})
+    assert cursor.description is None
+    connection.execute("PRAGMA case_sensitive_like = 1")
+    assert cursor.execute(by_name, {"name": "A"}).fetchall() == []
+    cursor.close()
+    with pytest.raises(pyrqlite.ProgrammingError, match="closed cursor"):
+        cursor.execute(by_name, {"name": "a"})
 
 
 def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) -> None:
@@ -83,6 +100,21 @@ def test_the_leader_is_asked_for_its_clock_from_time_to_time(
     assert "/db/query" in sent.paths
 
 
+def test_a_thread_asks_for_the_clock_while_the_file_is_in_use(
+    connect: Connect, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(file_freshness.FileFreshness, "poll_seconds", 0.01)
+    connection = connect(local=path, connect_timeout=78)  # it shares no older thread
+    connection.execute("INSERT INTO t (id) VALUES (1)")
+    query(connection, BY_KEY, 1)
+    local = connection.session.database.local
+    assert local is not None
+    local._valid_until = 0
+    wait_until(local.knows_clock, what="the thread has asked")
+    monkeypatch.setattr(_file_poller, "_IDLE_SECONDS", 0)
+    wait_until(lambda: not local._has_poller, what="the thread has ended")
+
+
 VALUES = st.one_of(
     st.none(),
     st.integers(-(2**63), 2**63 - 1),
@@ -102,6 +134,8 @@ def test_values_are_those_of_the_server(connect: Connect, path: str, row: tuple[
         BY_KEY,
         "SELECT * FROM t WHERE id = ?",
         "SELECT data d, day, 1.5 FROM t WHERE id=?",
+        "SELECT hex(size), data LIKE name, (day), substr(data, ?), date(day), length(name) FROM t",
+        "SELECT * FROM (SELECT day, max(size) FROM t GROUP BY 1) UNION ALL SELECT flag, ? FROM t",
     ):
         one, other = over_http.execute(text, (1,)), local.execute(text, (1,))
         assert one.description == other.description

@@ -9,8 +9,10 @@ from pathlib import Path
 import apsw
 import pytest
 
-from pyrqlite import Connection, OperationalError, OutcomeUnknownError
+from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
 from pyrqlite._database.local import file_freshness
+from pyrqlite._database.local.read import poll
+from pyrqlite._runner import run
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
 from tests.support.rqlited import RqlitedNode
@@ -146,3 +148,71 @@ def test_it_needs_the_clock_of_a_leader_that_has_applied_all(
     monkeypatch.setattr("pyrqlite._database.local.read.send_query", fail)
     reopen(late)
     assert query(late, READ) == [("node",)]
+
+
+def test_a_poll_waits_for_the_file(late: Connection, connect: Connect) -> None:
+    """Else each poll would send the reads of a busy follower to the leader."""
+
+    def sleep(seconds: float) -> None:
+        meanwhile.append(query(late, READ))
+
+    session, meanwhile = late.session, list[object]()
+    assert session.database.local is not None
+    connect().execute(WRITE)
+    run(poll(session, session.database.local), session.cluster.transport.send, sleep)
+    assert meanwhile == [[("file",)]] * 10
+    assert query(late, READ) == [("new",)]
+
+
+# Transactions. The file has the clock of the node and another name, as after a write that this does not count.
+
+
+@pytest.mark.parametrize("read", [READ, "UPDATE t SET size = 1 WHERE id = 1 RETURNING name"])
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_the_clock_of_a_file_proves_nothing(late: Connection, read: str, is_explicit: bool) -> None:
+    def append() -> None:
+        if is_explicit:
+            late.execute("BEGIN")
+        [(name,)] = query(late, read)
+        late.execute("UPDATE t SET name = ? WHERE id = 1", (f"{name}!",))
+        late.commit()
+
+    late.autocommit = False
+    with pytest.raises(SerializationError):
+        append()
+    late.rollback()
+    append()
+    assert query(late, READ) == [("node!",)]
+
+
+def test_the_leader_confirms_an_error_and_a_missing_row(
+    late: Connection, copy: apsw.Connection
+) -> None:
+    copy.execute("UPDATE t SET id = 2")
+    for write in ("INSERT INTO t (id) VALUES (2)", WRITE):
+        late.execute("BEGIN")
+        assert late.execute(write).rowcount == 1
+        late.rollback()
+
+
+@pytest.mark.parametrize("begin", ["BEGIN IMMEDIATE", "SELECT id FROM t WHERE id = 1 FOR UPDATE"])
+def test_the_leader_answers_under_a_lock(late: Connection, begin: str) -> None:
+    late.autocommit = False
+    late.execute(begin)
+    assert query(late, "UPDATE t SET size = 1 WHERE name = 'node' RETURNING id") == [(1,)]
+    late.commit()
+
+
+def test_a_file_that_moves_needs_no_versions(late: Connection, copy: apsw.Connection) -> None:
+    move = "DELETE FROM _pyrqlite_versions WHERE name NOT IN ('', 'database');"
+    move += "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = ''"
+    late.execute("BEGIN")
+    assert query(late, READ) == [("file",)]
+    sent = counting(late)
+    copy.execute(f"INSERT INTO line VALUES (1, 1, 1); {move}")
+    assert query(late, "SELECT n FROM line") == [(1,)]
+    assert sent.paths == []
+    copy.execute(f"UPDATE t SET name = 'other'; UPDATE line SET n = 2; {move}")
+    with pytest.raises(SerializationError):
+        query(late, "SELECT n FROM line")
+    late.rollback()

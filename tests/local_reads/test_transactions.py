@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from pyrqlite._transaction import local_file
 from pyrqlite._transaction.read_set import Reliance
 from tests.transactions.clients import Connect, counting, query
 
@@ -87,7 +88,8 @@ def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) 
     transaction = local.session.transaction
     assert transaction is not None
     read_set = transaction.log.read_set
-    [seen] = read_set.steps(Reliance.SHOWN)
+    local.execute("SELECT 1")
+    seen, _ = read_set.steps(Reliance.SHOWN)
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     seen.time = read_set.time = 2**62
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
@@ -132,3 +134,44 @@ def test_a_lock_asks_the_leader(local: Connection) -> None:
     assert query(local, BY_KEY, 2) == [("a",)]
     assert sent.paths == ["/db/query"]
     local.rollback()
+
+
+def test_many_reads_and_writes_are_two_requests(local: Connection) -> None:
+    sent = counting(local)
+    for number in range(10):
+        [(name,)] = query(local, BY_KEY, number)
+        local.execute("UPDATE t SET name = ? WHERE id = ?", (name * 2, number))
+        local.execute("INSERT INTO line VALUES (?, ?, 0)", (100 + number, number))
+    assert query(local, "SELECT count(*) FROM t WHERE name = 'aa'") == [(10,)]
+    local.commit()
+    assert sent.paths == ["/db/query", "/db/execute"]
+
+
+@pytest.mark.parametrize("changed", [1, 3])
+def test_reads_of_two_times(local: Connection, connect: Connect, changed: int) -> None:
+    other = connect()
+    query(local, BY_KEY, 1)
+    other.execute("UPDATE t SET name = 'b' WHERE id = ?", (changed,))
+    query(local, BY_KEY, 2)
+    sent = counting(local)
+    if changed == 1:
+        with pytest.raises(SerializationError):
+            local.commit()
+    else:
+        local.commit()
+        assert sent.paths == []
+
+
+@pytest.mark.parametrize("limit", ["_MOST_WAITING", "_MOST_WAITING_BYTES"])
+def test_very_many_reads_are_not_kept(
+    local: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(local_file, limit, 3)
+    for number in range(10):
+        query(local, BY_KEY, number)
+    assert local.session.transaction is not None
+    assert len(local.session.transaction.log.waiting) <= 3
+    connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
+    local.execute("UPDATE line SET n = 1 WHERE id = 1")
+    with pytest.raises(SerializationError):
+        local.commit()

@@ -6,10 +6,12 @@ import gc
 import sys
 from argparse import ArgumentParser
 from collections import Counter
+from collections.abc import Iterable
 from itertools import count
 from pathlib import Path
 
-from tests.model.histories import STEPS, random_program, small_programs
+from tests.model.histories import STEPS, random_program, small_programs, with_file
+from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
 
 
@@ -22,6 +24,7 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=STEPS, help="of each program; more is faster")
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
+    parser.add_argument("--file", action="store_true", help="the clients read a local file")
     parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
     parser.add_argument(
         "--oracle", type=Path, help="a folder with the apsw that has the server's version of SQLite"
@@ -31,7 +34,9 @@ def main() -> int:
     # The caches of plans are large, and each full collection looks at all of them.
     gc.set_threshold(100_000)
     generated = (random_program(seed, options.steps) for seed in count(options.seed))
-    programs = small_programs() if options.small else generated
+    programs: Iterable[Program] = small_programs() if options.small else generated
+    if options.file:
+        programs = map(with_file, programs, count(options.seed))
     counts: Counter[str] = Counter()
     kinds: Counter[str] = Counter()
     with Checker(options.server, options.oracle) as checker:

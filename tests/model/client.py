@@ -22,11 +22,13 @@ class Abandoned(Exception):
 
 
 class Client:
-    def __init__(self, url: str, mode: Mode, program: Program) -> None:
+    def __init__(self, url: str, mode: Mode, program: Program, file: str | None) -> None:
         world = ASYNCIO if program.asyncio else SYNC
         # With asyncio each call is another task, which would wait for a lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
-        self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
+        self.connection = world.connect(
+            url, exactly_once=program.exactly_once, local=file, **options
+        )
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks

@@ -48,6 +48,16 @@ def random_program(seed: int, length: int = STEPS) -> Program:
     return Program(tuple(setup), tuple(steps), modes, *options)
 
 
+def with_file(program: Program, seed: int) -> Program:
+    """Return the program for clients that read a local file, which is late at times."""
+    random, steps = Random(seed), list[Step]()
+    for step in program.steps:
+        if random.random() < 0.1:
+            steps.append(Step(0, "lag" if random.random() < 0.25 else "follow"))
+        steps.append(step)
+    return program._replace(steps=tuple(steps), has_file=True)
+
+
 def _client(statements: Statements) -> Iterator[Step]:
     random = statements.random
     while True:

@@ -19,6 +19,8 @@ the same outcome for each of its steps.
   an INSERT with an INTEGER PRIMARY KEY.
 - From its first write on, a transaction of `sqlite3` has the lock. Then others cannot write, except by the queue or
   without the driver: they get "database is locked". A restore may end the lock.
+- With a local file, the lifetime of a transaction begins at the state of that file, unless that lacks a write of a
+  client. That explains neither the error of a first write, nor anything under the lock.
 - Any other error that SQLite does not raise is a difference.
 """
 
@@ -53,7 +55,9 @@ class Model:
         self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
         self._inserts: list[Event] = []  # those with automatic keys, also undone ones
         self._outdated: list[Event] = []  # those whose keys are of an earlier state
-        self._first = 0  # the newest state when it began
+        self.file_state: int | None = None  # the oldest state that a local file may show
+        self._began = 0  # the newest state when it began
+        self._first = 0  # the same, or that of the file
         self._functions = (0, 0)  # of the connection when it began
         self._loaded: int | None = None  # the state on which the oracle has run `_events`
 
@@ -82,7 +86,8 @@ class Model:
     def judge(self, step: Step, told: Outcome) -> bool:
         """Raise Difference if the outcome is wrong. Return whether the transaction has failed."""
         if not self._events:
-            self._first, self._functions = self._newest, self.oracle.functions
+            self._began, self._functions = self._newest, self.oracle.functions
+            self._first = self._began if self.file_state is None else self.file_state
             self.has_met_outside_ddl, self.has_met_restore, self._undone = False, False, []
             self.has_rival_for_keys, self._inserts, self._outdated = False, [], []
         if told.error == "SerializationError":
@@ -208,10 +213,15 @@ class Model:
                 return Difference(f"{kind if name == 'error' else name} of {step.call}", detail)
         return None
 
+    def _oldest(self, step: Step, told: Outcome) -> int:
+        """Return the oldest state that may explain a step."""
+        is_first_error = step.is_write and told.error and len(self._events) <= 1
+        return self._began if is_first_error or self.has_lock else self._first
+
     def _is_explained_earlier(self, step: Step, told: Outcome) -> bool:
         if self.mode == "read committed" and step.is_read and len(self._events) <= 1:
             return False
-        for state in reversed(range(self._first, self._newest)):
+        for state in reversed(range(self._oldest(step, told), self._newest)):
             if self._explain(state, step, told) is None and (
                 self.oracle.db.in_transaction
                 or contents(self.oracle.db.execute) == contents_of(self.states[state])
@@ -221,7 +231,7 @@ class Model:
         return False
 
     def _may_mix_states(self, step: Step, told: Outcome) -> bool:
-        if self._first == self._newest or not (told.in_transaction or told.error):
+        if self._oldest(step, told) == self._newest or not (told.in_transaction or told.error):
             return False
         is_strict = self._events[0][0].sql != "implicit" and self.mode != "read committed"
         if is_strict and not self.has_met_outside_ddl:

@@ -17,6 +17,9 @@ Call = Literal[
     "shell",  # bare HTTP, without the driver
     "backup",
     "restore",  # client 0 does it by bare HTTP, the others by the driver
+    "lag",  # these three are for `LocalFile`
+    "miss",
+    "follow",
 ]
 
 
@@ -83,6 +86,7 @@ class Program(NamedTuple):
     asyncio: bool = False
     exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
+    has_file: bool = False  # the clients read a `LocalFile`
 
     def source(self, server: str) -> str:
         """Return a Python file that runs the program, and fails if there is a difference."""

@@ -1,0 +1,97 @@
+"""Clients that read a local file, which may be late or wrong. Each rule about it is needed."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.model.histories import random_program, with_file
+from tests.model.program import Mode, Program
+from tests.model.search import Checker
+from tests.model.test_sabotages import (
+    GET,
+    RAISE,
+    TRANSACTION,
+    WORD,
+    Sabotage,
+    history,
+    returns,
+)
+from tests.support.properties import SCALE
+
+OTHER = "SELECT n FROM t WHERE id = 2"
+
+
+def on_file(mode: Mode, *lines: str) -> Program:
+    """Return a history that begins when the file is in use."""
+    program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
+    counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT)"
+    setup = (*program.setup, counter, "INSERT INTO counter VALUES (7)")
+    return program._replace(setup=setup, has_file=True)
+
+
+SABOTAGES = {
+    "its reads run again at the leader": Sabotage(
+        "_transaction.commit.Commit._last_look",
+        returns([]),
+        on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
+    ),
+    "so do its fetches": Sabotage(
+        "_transaction.log.Log.mark_follower_read",
+        returns(None),
+        on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"),
+    ),
+    "reads that wait become steps": Sabotage(
+        "_transaction.run.log_waiting",
+        returns(None),
+        on_file(
+            "serializable",
+            *(f"0 {GET}", "0 commit", f"0 {GET}", f"1 {RAISE}", f"0 {WORD}", "0 commit"),
+        ),
+    ),
+    "its time moves only with the same rows": Sabotage(
+        "_transaction.local_file.encode",
+        returns(b""),
+        on_file("autocommit", "0 begin", f"0 {GET}", "1 UPDATE t SET n = 9", f"0 {OTHER}"),
+    ),
+    "it has no sqlite_sequence": Sabotage(
+        "_plan.local_read._INTERNAL",
+        (),
+        on_file("autocommit", "0 SELECT seq FROM sqlite_sequence"),
+    ),
+    "the leader confirms an error": Sabotage(
+        "_transaction.fetched_covers.FetchedCovers.has_follower_rows",
+        False,
+        on_file("serializable", f"1 {WORD}", "0 lag", "shell DELETE FROM word", f"0 {WORD}"),
+    ),
+    "the leader answers under a lock": Sabotage(
+        f"{TRANSACTION}.accepts_file",
+        returns(True),
+        on_file("sqlite3", "0 miss", f"shell {RAISE}", f"0 {WORD}", f"0 {GET}"),
+    ),
+}
+
+
+@pytest.mark.parametrize("rule", SABOTAGES)
+def test_model_notices(checker: Checker, rule: str) -> None:
+    sabotage = SABOTAGES[rule]
+    assert checker.difference(sabotage.witness) is None
+    with sabotage.applied():
+        difference = checker.difference(sabotage.witness)
+    assert difference
+    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
+
+
+@pytest.mark.parametrize(
+    ("checker", "programs"),
+    [("embedded", 2), pytest.param("rqlited", 4, marks=[pytest.mark.rqlited, pytest.mark.slow])],
+    indirect=["checker"],
+)
+def test_random_programs(checker: Checker, programs: int) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(round(programs * SCALE)):
+        program = with_file(random_program(seed), seed)
+        if difference := checker.difference(program, counts):
+            pytest.fail(checker.report(program, difference), pytrace=False)
+    assert counts["answers of the file"] > 0
