@@ -1,6 +1,7 @@
 """The thread that keeps a local file usable while reads want it, so that none of them waits for the leader.
 
-It is a thread for asyncio too: an event loop may be busy, or stopped between two calls.
+It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. For a replica it also does
+all work on the disk, which would block the loop.
 """
 
 from __future__ import annotations
@@ -12,15 +13,19 @@ from pyrqlite._database.database import Database
 from pyrqlite._database.local.file_freshness import FileFreshness
 from pyrqlite._database.local.read import poll
 from pyrqlite._database.mode import Mode
+from pyrqlite._database.replica.freshness import ReplicaFreshness
 from pyrqlite._database.session import ConnectionState, Session
 from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import EngineSession
+from pyrqlite._forks import fork_barrier
 from pyrqlite._logs import logger
 from pyrqlite._runner import run
 from pyrqlite.options import Options
 
 # It outlives its connections: many programs open one for each request.
 _IDLE_SECONDS = 60.0
+# A fork waits for so long until a download is copied into the replica.
+_FORK_SECONDS = 60.0
 
 
 def start_poller(session: Session) -> None:
@@ -29,8 +34,9 @@ def start_poller(session: Session) -> None:
     if local is None or not local.claim_poller():
         return
     arguments = (session.database, local, session.options)
+    target = _follow if isinstance(local, ReplicaFreshness) else _poll
     try:
-        threading.Thread(target=_poll, args=arguments, name="pyrqlite file", daemon=True).start()
+        threading.Thread(target=target, args=arguments, name="pyrqlite file", daemon=True).start()
     except RuntimeError as error:  # Python is exiting, and a function of `atexit` reads
         logger.debug("reads have to ask for the leader's clock: %s", error)
         local.retire_poller()
@@ -51,3 +57,30 @@ def _poll(database: Database, local: FileFreshness, options: Options) -> None:
         except Exception as error:  # the next round may succeed, and until then the nodes answer
             logger.debug("the local file was not kept fresh in this round: %s", error)
     local.retire_poller()
+
+
+def _follow(database: Database, replica: ReplicaFreshness, options: Options) -> None:
+    with fork_barrier(_FORK_SECONDS):
+        from pyrqlite._database.replica.follower import Follower  # it imports apsw
+
+    session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
+    follower, used_at = Follower(session, replica), monotonic()
+    try:
+        while not replica.closed.is_set():
+            if replica.is_used:
+                replica.is_used, used_at = False, monotonic()
+            elif monotonic() - used_at > _IDLE_SECONDS:
+                break
+            try:
+                with fork_barrier():  # it may import the transport
+                    send = database.cluster.open_transport().send
+                pause = run(on_one_cluster(session, follower.run_round()), send)
+            except Exception as error:  # the next round may succeed
+                with fork_barrier():
+                    pause = follower.fail(error)
+            if not replica.closed.is_set():
+                replica.wake.wait(pause)
+    finally:
+        with fork_barrier():
+            follower.close()
+        replica.retire_poller()

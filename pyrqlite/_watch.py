@@ -16,6 +16,7 @@ from weakref import WeakKeyDictionary
 from pyrqlite._database import versions
 from pyrqlite._database.database import Database
 from pyrqlite._database.mode import Mode
+from pyrqlite._database.replica.freshness import ReplicaFreshness
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome, send_statements
 from pyrqlite._engine.execute import execute
@@ -154,6 +155,8 @@ class _Poller:
         while watches := self._current():
             before, names = names, frozenset[str]().union(*(watch.names for watch in watches))
             local = session.database.local
+            if isinstance(local, ReplicaFreshness):
+                local = None  # it has no versions
             file = None if local is None else local.file
             found = None if file is None else file.version()
             if file is not None and found is not None and (found != version or names != before):

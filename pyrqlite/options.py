@@ -145,6 +145,11 @@ class Options(Generic[R]):
         "nearest",
         str,
     )
+    replica: str | os.PathLike[str] | None = _cluster_option(
+        "The path of a file in which the driver keeps a copy of the database, which then answers reads.",
+        None,
+        str,
+    )
     local: str | None = _cluster_option(
         "The SQLite file of a node on this machine, which then answers small reads, or `auto` to find it.",
         None,
@@ -284,6 +289,12 @@ class Options(Generic[R]):
         if self.max_request_bytes < 1:
             raise InterfaceError("max_request_bytes is a number of bytes, 1 at the least")
         make_selector(self.read_from)
+        if self.replica is not None and self.local is not None:
+            raise InterfaceError(
+                "replica and local both name a file to read: leave one of them out"
+            )
+        if self.replica in ("", "auto", ":memory:"):
+            raise InterfaceError("replica needs the path of a file, as in replica=app.db")
         if self.local is not None and self.is_embedded:
             raise InterfaceError(
                 "local is for nodes: a server in this process needs no file of one"

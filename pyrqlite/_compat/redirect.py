@@ -52,6 +52,8 @@ class Redirection:
                 f"{self._path} or its cluster is redirected already: a cluster holds one database"
             )
         with closing(pyrqlite.connect(given, password=password, autocommit=True)) as connection:
+            if os.path.realpath(connection.options.replica or "") == self._path:
+                raise InterfaceError(f"{self._path} is redirected: give replica another path")
             scheme = connection.options.scheme
             cluster = f"{scheme}://{','.join(node.netloc for node in connection.options.nodes())}"
             _check_data(self._path, connection, cluster)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,6 +18,8 @@ from pyrqlite._database.key_ranges import KeyRanges
 from pyrqlite._database.local.file_freshness import FileFreshness
 from pyrqlite._database.lock_queue import LocalQueue
 from pyrqlite._database.own_writes import OwnWrites
+from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite._database.replica.paths import check_path
 from pyrqlite._database.versions import Clock
 from pyrqlite._forks import with_lock
 from pyrqlite._protocol.capabilities import Capabilities
@@ -108,6 +111,7 @@ class Database:
         # The writes that are under way, or wait for a group.
         self.writes: set[object] = set()
         with_lock(self, Database._forget_requests)
+        self._replica_path: str | None = None
         self._know_nothing()
 
     def _forget_requests(self) -> None:
@@ -122,6 +126,8 @@ class Database:
         self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
         self.clock = Clock()
         self.local = None if options.local is None else FileFreshness(options.local)
+        if self._replica_path is not None:
+            self.local = ReplicaFreshness(self._replica_path)
         self.own_writes = None if options.is_embedded else OwnWrites()
         self.row_keys = KeyRanges()
         # The driver's tables that this process has made. The cached schema may be older.
@@ -131,6 +137,18 @@ class Database:
         # Until when, by monotonic(), a name of the database counts as compared, and as recorded.
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
+
+    def use_replica(self, path: str | os.PathLike[str]) -> None:
+        """Read from a replica at this path. Raises InterfaceError if that has another file.
+
+        All connections to a server in this process share its database, also those that came without the option.
+        """
+        if self._replica_path is None:
+            real_path = os.path.realpath(path)
+            check_path(real_path)
+            with self._lock:
+                if self._replica_path is None:
+                    self.local, self._replica_path = ReplicaFreshness(real_path), real_path
 
     def _forget(self) -> None:
         """Forget all that was true of the last cluster: the name leads to another one."""
@@ -161,9 +179,9 @@ class Database:
     def close(self) -> None:
         """Close the open sockets, or the file."""
         self.locks.closed.set()
-        self.cluster.close()
         if self.local is not None:
             self.local.close()
+        self.cluster.close()
 
 
 _databases: Shared[Database] = Shared(Database.close)
@@ -176,6 +194,8 @@ def acquire(options: Options, *, for_loop: bool = False) -> Database:
     """
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
+        if options.replica is not None:
+            database.use_replica(options.replica)
         database.cluster.credentials.load()
         if not for_loop or options.is_embedded:
             check_same_server(options, database, database.cluster.open_transport())

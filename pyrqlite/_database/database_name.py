@@ -10,6 +10,7 @@ import re
 from collections.abc import Sequence
 from time import monotonic
 
+from pyrqlite._database.replica.wait import schema_if_cut_off
 from pyrqlite._database.session import Session, send_query, send_statements
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
@@ -33,6 +34,7 @@ _OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")
 FORGET = f"DELETE FROM {VERSIONS} WHERE {_IS_NAME}"
 # Reads and queued writes cannot assert the name. They trust it for so long.
 TRUSTED_SECONDS = 60.0
+_CUT_OFF_SECONDS = 1.0
 
 
 def _other_name(session: Session, recorded: str) -> ProgrammingError:
@@ -67,6 +69,10 @@ def needs_check(session: Session) -> bool:
 def check(session: Session) -> Flow[None]:
     """Raise ProgrammingError if the database has another name, so that a program does not read the wrong data."""
     name, timeout = session.options.name, session.options.timeout
+    if (yield from schema_if_cut_off(session)) is not None:
+        # The replica answers, and each write asserts the name.
+        session.database.checked_names[name] = monotonic() + _CUT_OFF_SECONDS
+        return
     try:
         # Any node answers, so that reads at the level none need no leader.
         endpoint = QUERY._replace(level="none")

@@ -43,7 +43,7 @@ def _read_recent(
     if local is not None:
         if options.allows_local and snapshot is None:
             found = read_local(session, local, query, options)
-            if found is None and (yield from refresh_local(session, local, query)):
+            if found is None and (yield from refresh_local(session, local, query, options)):
                 found = read_local(session, local, query, options)
             if found is not None:
                 return found

@@ -9,6 +9,7 @@ from time import monotonic
 from pyrqlite._database import versions
 from pyrqlite._database.changes import tracking
 from pyrqlite._database.dry_run import dry_run
+from pyrqlite._database.replica.wait import schema_if_cut_off
 from pyrqlite._database.request import SqlRequest
 from pyrqlite._database.session import Session, send_query, send_repeatable, shared_if_alike
 from pyrqlite._plan.access import DEFINITION
@@ -34,7 +35,11 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     It is read at the level strong: at any other level, a node that has just started may show an older one.
     """
     cache = session.database.schema_cache
-    if cache.is_fresh() or (yield from _confirm(session)):
+    if cache.is_fresh():
+        return cache.schema
+    if (stored := (yield from schema_if_cut_off(session))) is not None:
+        return stored
+    if (yield from _confirm(session)):
         return cache.schema
     # If the triggers cannot be renewed (the user may only read), the next load tries again.
     yield from _load_and_renew(session)

@@ -217,8 +217,8 @@ def fetch_from_file(
     session: Session, local: FileFreshness, log: Log, fetches: Sequence[Item], options: CallOptions
 ) -> Flow[tuple[int, list[Result]] | None]:
     """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
-    if not local.knows_clock():
-        yield from refresh_local(session, local, None)
+    if local.needs_refresh(session.database.clock.latest):
+        yield from refresh_local(session, local, None, options)
     if local.file is None:
         return None
     reads = [*map(local.file.read_of, fetches)]

@@ -120,7 +120,9 @@ class _Read:
             local, outcome = self._session.database.local, None
             if local is not None and options.allows_local and transaction.accepts_file():
                 outcome = self._ask_file(query := self._query, options)
-                if outcome is None and (yield from refresh_local(self._session, local, query)):
+                if outcome is None and (
+                    yield from refresh_local(self._session, local, query, options)
+                ):
                     outcome = self._ask_file(query, options)
             outcome = outcome or (yield from self._ask_server(options))
             if outcome is not None:

@@ -54,7 +54,8 @@ class AsyncCursor(BaseCursor[R]):
         Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
         has to run again.
         """
-        if self._connection.options.local is not None and next(_lets_others_run):
+        given = self._connection.options
+        if (given.local or given.replica) and next(_lets_others_run):
             await asyncio.sleep(0)
         return await self._connection.run(self._execute(operation, parameters, options))
 

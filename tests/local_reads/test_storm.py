@@ -54,6 +54,7 @@ def test_storm(cluster_factory: ClusterFactory) -> None:
             [
                 *(sys.executable, "-m", "tests.local_reads.worker", urls),
                 *(str(node.directory / "data" / "db.sqlite"), str(number), str(SECONDS)),
+                "local",
             ],
             cwd=ROOT,
             stdout=subprocess.PIPE,

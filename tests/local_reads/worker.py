@@ -1,4 +1,4 @@
-"""A process that reads a node's file and writes to the cluster, until its time is over. It prints what it saw.
+"""A process that reads a local file and writes to the cluster, until its time is over. It prints what it saw.
 
 Row k of `counter` is written by worker k alone, row 0 by transactions of all workers. The rows of `account` always
 have the sum 0.
@@ -24,11 +24,11 @@ CREATE INDEX account_grp ON account (grp);
 ACCOUNTS = 40
 
 
-def work(urls: str, path: str, number: int, seconds: float) -> Counter[str]:
+def work(urls: str, path: str, number: int, seconds: float, option: str) -> Counter[str]:
     """Return how often it did what, and what it saw that must not be."""
     seen: Counter[str] = Counter()
-    autocommit = pyrqlite.connect(urls, local=path, autocommit=True, exactly_once=True)
-    manual = pyrqlite.connect(urls, local=path, exactly_once=True)
+    autocommit = pyrqlite.connect(f"{urls}/?{option}={path}", autocommit=True)
+    manual = pyrqlite.connect(f"{urls}/?{option}={path}")
     chance = random.Random(number)
     end = time.monotonic() + seconds
     own = latest = written = 0
@@ -71,5 +71,5 @@ def work(urls: str, path: str, number: int, seconds: float) -> Counter[str]:
 
 
 if __name__ == "__main__":
-    _, urls, path, number, seconds = sys.argv
-    print(json.dumps(work(urls, path, int(number), float(seconds))))
+    _, urls, path, number, seconds, option = sys.argv
+    print(json.dumps(work(urls, path, int(number), float(seconds), option)))

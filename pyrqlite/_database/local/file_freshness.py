@@ -38,6 +38,8 @@ class FileFreshness:
         self._valid_until = self._retry_at = 0.0
         # A read has wanted the file since the poller has last looked.
         self.is_used = False
+        # No leader answers, and reads at the level none take the file as it is. Only a replica allows that.
+        self.is_cut_off = False
         self._has_poller = False
         self.closed = threading.Event()
         if path != "auto":
@@ -87,6 +89,10 @@ class FileFreshness:
             and self.file is not None
             and self._asked_in == (self.file.generation, self._unseen_writes)  # `state`, but faster
         )
+
+    def needs_refresh(self, time: int) -> bool:
+        """Return whether a read that has to see this time should ask for something first."""
+        return not self.knows_clock()
 
     @property
     def is_same(self) -> bool:

@@ -15,7 +15,7 @@ rqlite allows that, but a careless reader gets wrong rows, or makes the node los
     a read ends after 50 ms, in an event loop 5    while one runs, the node can make no snapshot
     only what both SQLites do alike                versions of SQLite differ in what functions return
 
-Another kind of file overrides `_read_state`, `times` and `_files`. Nothing else here uses the driver's tables.
+A replica overrides `_read_state`, `times` and `_files`. Nothing else here uses the driver's tables.
 """
 
 from __future__ import annotations
@@ -287,9 +287,8 @@ class NodeFile:
                 self._check_schema(connection)
             if self._files() != self._identity:
                 raise OSError("the node was restarted")
-        except _errors_of_files():
-            self.close()
-            self._retry_at = monotonic() + _PAUSE_SECONDS
+        except _errors_of_files() as error:
+            self._fail(error)
             return None
         except BaseException:  # an interrupt must not leave a transaction open
             self.close()
@@ -297,6 +296,10 @@ class NodeFile:
         finally:
             lock.release()
         return result
+
+    def _fail(self, error: Exception) -> None:
+        self.close()
+        self._retry_at = monotonic() + _PAUSE_SECONDS
 
     def _open(self) -> apsw.Connection:
         import apsw
@@ -414,10 +417,10 @@ def check_access(path: str) -> None:
 _files: dict[str, NodeFile] = {}
 
 
-def acquire(path: str) -> NodeFile:
+def acquire(path: str, kind: type[NodeFile] = NodeFile) -> NodeFile:
     """Return the file at a path: the same object for all users in this process."""
     path = os.path.realpath(path)
-    file = _files.setdefault(path, NodeFile(path))
+    file = _files.setdefault(path, kind(path))
     with file._lock:
         file.users += 1
     return file

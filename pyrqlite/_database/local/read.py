@@ -1,4 +1,4 @@
-"""Answer reads from the file of a node on this machine, if there is one and it is up to date."""
+"""Answer reads from a replica, or from the file of a node on this machine, if that is up to date."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database import versions
 from pyrqlite._database.local.file_freshness import FileFreshness
 from pyrqlite._database.local.node_file import FileAnswer, FileQuery, FileRead, NodeFile
+from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite._database.replica.wait import wait_for_replica
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_repeatable
 from pyrqlite._logs import logger
 from pyrqlite._plan.covers import NeedsServer
@@ -44,11 +46,8 @@ def read_local(
 ) -> Outcome | None:
     """Return the rows of a query from the local file; None if that cannot answer it now."""
     file, planned = local.file, local_query(session, local, query)
-    if file is None or planned is None or not local.knows_clock():
+    if file is None or planned is None or (time := _least_time(session, local, options)) is None:
         return None
-    local.is_used, time = True, session.database.clock.latest
-    if options.at_least is not None:
-        time = max(time, options.at_least)
     rows = file.read(planned, query.values, local.database, time)
     return None if rows is None else Outcome(planned.columns, rows, len(rows))
 
@@ -57,12 +56,21 @@ def read_together(
     session: Session, local: FileFreshness, reads: Sequence[FileRead], options: CallOptions
 ) -> FileAnswer | None:
     """Do the same for several queries, in one snapshot."""
-    if local.file is None or not local.knows_clock():
+    if local.file is None or (time := _least_time(session, local, options)) is None:
         return None
-    local.is_used, time = True, session.database.clock.latest
-    if options.at_least is not None:
-        time = max(time, options.at_least)
     return local.file.read_together(reads, local.database, time)
+
+
+def _least_time(session: Session, local: FileFreshness, options: CallOptions) -> int | None:
+    """Return the time that the file has to have reached; None if that is not known."""
+    if local.is_cut_off and not options.read_kind.led:
+        time = 0
+    elif local.knows_clock():
+        time = session.database.clock.latest
+    else:
+        return None
+    local.is_used = True
+    return time if options.at_least is None else max(time, options.at_least)
 
 
 def local_query(session: Session, local: FileFreshness, query: Query) -> FileQuery | None:
@@ -84,11 +92,17 @@ def local_query(session: Session, local: FileFreshness, query: Query) -> FileQue
     return planned
 
 
-def refresh_local(session: Session, local: FileFreshness, query: Query | None) -> Flow[bool]:
+def refresh_local(
+    session: Session, local: FileFreshness, query: Query | None, options: CallOptions
+) -> Flow[bool]:
     """Find the file and ask the leader for its clock, if a query needs that. Return whether it did.
 
     None stands for a query of the driver.
     """
+    if isinstance(local, ReplicaFreshness):
+        # A query that only a node can answer need not wait for a poll.
+        waits = query is None or not local.database or local.reader.query_for(query) is not None
+        return (yield from wait_for_replica(session, local, options.at_least or 0, waits=waits))
     file = local.file or (yield from _find_file(session, local))
     if file is None or (file.version() if query is None else file.query_for(query)) is None:
         return False
@@ -151,7 +165,7 @@ def _ask_clock(session: Session, local: FileFreshness, looks: int) -> Flow[None]
     """
     state, asked_at, latest = local.state, monotonic(), session.database.clock.latest
     try:
-        number, time = yield from with_deadline(_leader_clock(session), _SECONDS)
+        number, time = yield from with_deadline(leader_clock(session), _SECONDS)
     except (Error, TransportError) as error:
         logger.debug("reads go to the nodes, since the leader's clock is not known: %s", error)
         return
@@ -165,7 +179,8 @@ def _ask_clock(session: Session, local: FileFreshness, looks: int) -> Flow[None]
     local.record_clock(state, asked_at, number)
 
 
-def _leader_clock(session: Session) -> Flow[tuple[int, int]]:
+def leader_clock(session: Session) -> Flow[tuple[int, int]]:
+    """Return the number of the leader's database, which gets one if it has none, and its clock."""
     for _ in range(2):
         capabilities = session.database.capabilities
         asked = [CAPABILITIES_QUERY] if capabilities.sqlite_version is None else []

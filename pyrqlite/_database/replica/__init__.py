@@ -1,0 +1,1 @@
+"""Keep a copy of the database in a file of this machine, which `local` reads."""

@@ -1,0 +1,152 @@
+"""The option `replica` of one database: what its readers and its follower tell each other."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from time import monotonic
+
+from pyrqlite._database.local import node_file
+from pyrqlite._database.local.file_freshness import FileFreshness
+from pyrqlite._database.replica.reader import ReplicaReader
+from pyrqlite._forks import cached_property, with_lock
+from pyrqlite._logs import logger
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import schema_from_rows
+from pyrqlite.errors import Error, InterfaceError
+
+
+@dataclass
+class StoredDatabase:
+    """What a replica has to tell about its database if no node does."""
+
+    number: int
+    schema_texts: Sequence[str]  # the leader's answers to SCHEMA_QUERIES
+
+    @cached_property
+    def schema(self) -> Schema:
+        """The schema of the cluster, also of the tables that the replica lacks."""
+        return schema_from_rows(self.schema_texts)
+
+
+class ReplicaFreshness(FileFreshness):
+    """How fresh a replica is. Readers never write to it: they ask the follower, and wait for its round."""
+
+    def __init__(self, path: str) -> None:
+        """`path` is a real path, which `check_path` has accepted."""
+        self.path = path
+        super().__init__(path)
+        # The clock of the file at the follower's last look, and the latest one that a reader has asked for.
+        self.time = self.wanted_time = 0
+        # Why the nodes answer; None if a poll is all that the file may need.
+        self.problem: str | None = None
+        # A problem that only the user can solve. Reads raise it.
+        self.error: Error | None = None
+        # None unless the file is a replica of this cluster.
+        self.stored: StoredDatabase | None = None
+        self._warned: set[str] = set()
+        self._forget_follower()
+        with_lock(self, ReplicaFreshness._forget_follower)
+
+    def _forget_follower(self) -> None:
+        self.wake = threading.Event()
+        self._has_poller = self.is_cut_off = False
+        # Readers wait for the round that runs, or for the next one.
+        self._round: Future[None] | None = None
+        self._next_round: Future[None] | None = None
+        self.problem = self.error = None
+
+    def open(self, path: str) -> ReplicaReader:
+        """Use the file at this path."""
+        file = node_file.acquire(path, ReplicaReader)
+        if not isinstance(file, ReplicaReader):
+            node_file.release(file)
+            raise InterfaceError(f"{path} is the file of `local`: give replica another path")
+        self.file = self.reader = file
+        return file
+
+    def close(self) -> None:
+        """Release the file, and end the follower."""
+        super().close()
+        self.wake.set()
+
+    def retire_poller(self) -> None:
+        """Record that there is no follower. The next read starts one, and waits for its first round."""
+        with self._lock:
+            self.begin_round()
+            self.report(None)
+            super().retire_poller()
+
+    @property
+    def state(self) -> tuple[int, int]:
+        """What changes when a poll has to be confirmed. No opening of a replica shows older rows."""
+        return (0, self._unseen_writes)
+
+    def knows_clock(self) -> bool:
+        """Return whether the last poll has begun lately enough."""
+        return monotonic() < self._valid_until and self._asked_in[1] == self._unseen_writes
+
+    def needs_refresh(self, time: int) -> bool:
+        """Return whether the file may be too old for a read that has to see this time."""
+        return not self.knows_clock() or self.time < time or self.problem is not None
+
+    def ask(self, time: int) -> Future[None]:
+        """Ask for a file whose clock has reached this time. The future is done when the follower has tried."""
+        with self._lock:
+            self.wanted_time = max(self.wanted_time, time)
+            if self._next_round is None:
+                self._next_round = Future()
+                self._next_round.set_running_or_notify_cancel()  # now no reader can cancel it
+            self.wake.set()
+            return self._next_round
+
+    def give_up(self, awaited: Future[None]) -> None:
+        """Let no reader wait until the follower reports, unless it has done that."""
+        with self._lock:
+            if not awaited.done() and self.problem is None:
+                self.problem = "is not up to date yet"
+                self._set_cut_off(True)
+
+    def _set_cut_off(self, is_cut_off: bool) -> None:
+        if is_cut_off and self.stored is not None:
+            self.database = self.stored.number
+        self.is_cut_off = is_cut_off and self.stored is not None
+
+    def begin_round(self) -> int | None:
+        """Return the time that readers wait for; None if none waits."""
+        with self._lock:
+            self.wake.clear()
+            self._round, self._next_round = self._next_round, None
+            wanted, self.wanted_time = self.wanted_time, 0
+            return None if self._round is None else wanted
+
+    def report(
+        self, problem: str | None, error: Error | None = None, *, is_cut_off: bool = False
+    ) -> None:
+        """Record why the file cannot answer, or None if it can, and wake the readers."""
+        with self._lock:
+            self.problem, self.error = problem, error
+            self._set_cut_off(is_cut_off)
+            woken, self._round = [self._round], None
+            if problem is None:
+                self._warned.clear()
+            else:
+                woken.append(self._next_round)
+                self._next_round = None
+            for future in filter(None, woken):
+                future.set_result(None)
+
+    def warn(self) -> None:
+        """Log the problem, once until the file has answered again."""
+        with self._lock:
+            problem = self.problem
+            if problem is None:
+                return
+            kind = problem.partition(":")[0]  # the details differ from one attempt to the next
+            if kind in self._warned:
+                return
+            self._warned.add(kind)
+        others = ", but at the level none they take it as it is" if self.is_cut_off else ""
+        logger.warning("the replica %s %s. Reads go to the nodes%s", self.path, problem, others)

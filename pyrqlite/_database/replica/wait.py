@@ -1,0 +1,44 @@
+"""What a read does if the replica is not fresh enough: it waits for one round of the follower."""
+
+from __future__ import annotations
+
+from copy import copy
+
+from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite._database.session import Session
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transport.io import Flow, Sleep
+
+# A read must not wait for a cluster without a leader, or for a large download.
+WAIT_SECONDS = 1.0
+
+
+def wait_for_replica(
+    session: Session, replica: ReplicaFreshness, time: int = 0, *, waits: bool = True
+) -> Flow[bool]:
+    """Have the replica reach this time and all that the process knows. Return whether that took a round.
+
+    While it has a problem, no read waits. Raises the error that only the user can mend.
+    """
+    replica.is_used, time = True, max(time, session.database.clock.latest)
+    if not replica.needs_refresh(time):
+        return False
+    awaited = replica.ask(time) if waits and replica.problem is None else None
+    session.start_poller(session)
+    if awaited is not None:
+        yield Sleep(WAIT_SECONDS, awaited)
+        replica.give_up(awaited)
+    if (error := replica.error) is not None:
+        raise copy(error)  # several threads may raise it
+    replica.warn()
+    return awaited is not None
+
+
+def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
+    """Return the schema of the replica's download, if the connection has the level none and no leader answers."""
+    replica = session.database.local
+    if not isinstance(replica, ReplicaFreshness) or (session.options.level or "").lower() != "none":
+        return None
+    yield from wait_for_replica(session, replica)
+    stored = replica.stored
+    return stored.schema if stored is not None and replica.is_cut_off else None

@@ -1,0 +1,103 @@
+"""A server, a folder for its replica, and the ways to look at both."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Self
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.replica.freshness import ReplicaFreshness
+from tests.support.plain_http import send_once
+from tests.support.rqlited import wait_until
+from tests.support.servers import fresh
+from tests.transactions.clients import Counting, counting, query
+
+ROWS = "SELECT * FROM t ORDER BY id"
+
+
+class Site:
+    """`writer` has no replica. The table `t` has one row."""
+
+    def __init__(self, url: str, folder: Path, *, is_fresh: bool = True) -> None:
+        if not is_fresh:
+            fresh(url)
+        self.url, self.path = url, folder / "replicas" / "app.db"
+        self.path.parent.mkdir(exist_ok=True)
+        self._opened: list[Connection] = []
+        self.writer = self.connect(replica=None)
+        self.writer.executescript(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)"
+        )
+
+    def connect(
+        self, connect: Callable[..., Connection] = pyrqlite.connect, **options: Any
+    ) -> Connection:
+        """Return a connection with the replica, in autocommit mode."""
+        options = {"autocommit": True, "replica": str(self.path), "discovery": False, **options}
+        self._opened.append(connect(self.url, **options))
+        return self._opened[-1]
+
+    def warm(self, **options: Any) -> tuple[Connection, Counting]:
+        """Return such a connection once the replica answers, and what it sends from then on."""
+        connection = self.connect(**options)
+        from_file(connection)
+        return connection, counting(connection)
+
+    def without_driver(self, *statements: str) -> None:
+        """Run statements as another program does."""
+        answer = send_once(self.url, "POST", "/db/execute", json.dumps(statements).encode()).json
+        assert not any("error" in each for each in answer["results"]), answer
+
+    def assert_same(self, connection: Connection, *queries: str) -> None:
+        """Assert that the replica gets to the rows of the server, types and all."""
+        for sql in queries or [ROWS]:
+            assert repr(from_file(connection, sql)) == repr(query(self.writer, sql))
+
+    def stop(self) -> None:
+        """Forget all that this process knows of the replica, as a new one would."""
+        for connection in self._opened[1:]:
+            connection.close()
+        forget_clusters()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+        self.writer.close()
+
+
+def replica_of(connection: Connection) -> ReplicaFreshness:
+    """Return the state of a connection's replica."""
+    found = connection.session.database.local
+    assert isinstance(found, ReplicaFreshness)
+    return found
+
+
+def poll_next(connection: Connection) -> None:
+    """Have the next read wait for a poll."""
+    connection.session.database.record_write(None)
+
+
+def from_file(connection: Connection, sql: str = ROWS) -> list[Any]:
+    """Return the rows of a query after a poll, as soon as the replica answers it."""
+    reader = replica_of(connection).reader
+    poll_next(connection)
+
+    def answered() -> list[list[Any]] | None:
+        before, rows = reader.answers, query(connection, sql)
+        if reader.answers > before:
+            return [rows]
+        replica_of(connection).ask(0)  # in place of a poll in the background
+        return None
+
+    return wait_until(answered, what=f"the replica answers {sql}")[0]
+
+
+def downloads(sent: Counting) -> int:
+    """Return how often the database was downloaded."""
+    return sent.paths.count("/db/backup")
