@@ -7,8 +7,9 @@ import sys
 
 from benchmarks import local_reads, peers
 from benchmarks.postgres import compare
+from benchmarks.replica import compare as replica
 
-BENCHMARKS = {"peers": peers, "postgres": compare, "local_reads": local_reads}
+BENCHMARKS = {"peers": peers, "postgres": compare, "local_reads": local_reads, "replica": replica}
 
 
 def main() -> None:

@@ -1,0 +1,1 @@
+"""What a replica saves, and what its log costs."""

@@ -1,0 +1,206 @@
+"""A Django page near and far, transactions, reads and writes, with a replica and without."""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import django
+from django.conf import settings
+
+import pyrqlite
+from benchmarks.postgres import workloads
+from benchmarks.ratios import Ratio, times_faster
+from benchmarks.replica.picture import draw
+from benchmarks.replica.proxy import far_away
+from benchmarks.servers import rqlited
+from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite.events import Call, listeners
+from pyrqlite.local_cluster import find_rqlited
+
+FAR_SECONDS = 0.07
+KEYS = range(200)
+Work = Callable[[], object]
+
+
+def round_trips(work: Work) -> int:
+    """Return for how many requests the work waits: its own, and polls that it has asked for."""
+    calls: list[Call] = []
+    listeners.append(calls.append)
+    ask = ReplicaFreshness.ask
+    try:
+        with mock.patch.object(ReplicaFreshness, "ask", autospec=True, side_effect=ask) as asked:
+            work()
+    finally:
+        listeners.remove(calls.append)
+    sent = [each for call in calls for each in call.requests if each.target.startswith("/db/")]
+    return len(sent) + asked.call_count
+
+
+def seconds_of(work: Work) -> float:
+    """Return how long the work takes."""
+    began = time.perf_counter()
+    work()
+    return time.perf_counter() - began
+
+
+def in_turn(rounds: int, ours: Work, theirs: Work) -> Ratio:
+    """Return how many times as fast `ours` is. Both take turns."""
+    seconds: dict[Work, list[float]] = {ours: [], theirs: []}
+    for number in range(rounds + 1):
+        for work in (ours, theirs) if number % 2 else (theirs, ours):
+            seconds[work].append(seconds_of(work))
+    return times_faster(seconds[ours][1:], seconds[theirs][1:])
+
+
+def wait_for_replica(read: Work) -> None:
+    """Return when the replica answers."""
+    for _ in range(300):
+        if not round_trips(read):
+            return
+        time.sleep(0.1)
+    sys.exit("the replica does not answer")
+
+
+def django_pages(
+    urls: Mapping[str, str], folder: Path, rounds: int
+) -> dict[tuple[str, bool], tuple[float, int]]:
+    """Print the times and round trips of the shop, and return those of its page."""
+    databases = {}
+    for number, (place, url) in enumerate(urls.items()):
+        for has_replica in (False, True):
+            # Discovery would find the way around the proxy.
+            options: dict[str, Any] = {"discovery": False}
+            if has_replica:
+                options["replica"] = str(folder / f"shop-{number}.db")
+            entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}
+            databases[place, has_replica] = entry
+    settings.configure(DATABASES={"default": {}, **{str(key): databases[key] for key in databases}})
+    django.setup()
+    from benchmarks.replica import shop
+
+    first = str(next(iter(databases)))
+    shop.create(first)
+    pages = {}
+    print(f"{'ms (round trips)':40}{'page':>16}{'checkout':>16}{'page after it':>16}")
+    for place, has_replica in databases:
+        alias = str((place, has_replica))
+        page, checkout = partial(shop.page, alias), partial(shop.checkout, alias)
+        if has_replica:
+            wait_for_replica(partial(shop.Product.objects.using(alias).get, pk=1))
+        checkout()
+        assert page() == shop.page(first)
+        works, found = (page, checkout, page), []
+        times = [[*map(seconds_of, works)] for _ in range(rounds)]
+        counts = [[*map(round_trips, works)] for _ in range(min(rounds, 3))]
+        for seconds, trips in zip(zip(*times, strict=True), zip(*counts, strict=True), strict=True):
+            found.append((statistics.median(seconds), statistics.median_high(trips)))
+        pages[place, has_replica] = found[0]
+        cells = (f"{seconds * 1000:.1f} ({trips})".rjust(16) for seconds, trips in found)
+        title = f"leader {place}, {'replica' if has_replica else 'no replica'}"
+        print(f"{title:40}", *cells, sep="")
+    return pages
+
+
+def fill(connection: Any, table: str) -> None:
+    """Make a table with a row for each key."""
+    connection.execute(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, name TEXT, price REAL)")
+    rows = ", ".join(f"({key}, 'item {key}', {key / 4})" for key in KEYS)
+    connection.execute(f"INSERT INTO {table} VALUES {rows}")
+
+
+def read_all(connection: Any, placeholder: str) -> None:
+    """Read each row by its key."""
+    sql = f"SELECT id, name, price FROM item WHERE id = {placeholder}"
+    for key in KEYS:
+        assert connection.execute(sql, (key,)).fetchone()[0] == key
+
+
+def single_writes(url: str, rounds: int) -> None:
+    """Print what the log costs an INSERT."""
+
+    def insert(table: str) -> None:
+        for _ in range(20):
+            connection.execute(f"INSERT INTO {table} (name, price) VALUES (?, ?)", ("new", 1.5))
+
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        fill(connection, "plain")
+        fill(connection, "logged")
+        connection.admin.track("logged")
+        ratio = in_turn(rounds, partial(insert, "plain"), partial(insert, "logged"))
+    print(f"a single write with the log takes {ratio} times as long")
+
+
+def point_reads(url: str, file: Path, rounds: int) -> None:
+    """Print how fast the replica reads a row, against psycopg on PostgreSQL."""
+    import psycopg
+
+    from benchmarks.postgres.server import find_programs, postgres
+
+    programs = find_programs()
+    if programs is None:
+        print("no point read: PostgreSQL is not installed")
+        return
+    with (
+        postgres(programs) as other,
+        psycopg.connect(other, autocommit=True) as theirs,
+        closing(pyrqlite.connect(url, autocommit=True, replica=str(file))) as ours,
+    ):
+        fill(theirs, "item")
+        fill(ours, "item")
+        wait_for_replica(partial(read_all, ours, "?"))
+        ratio = in_turn(rounds, partial(read_all, ours, "?"), partial(read_all, theirs, "%s"))
+    print(f"a point read is {ratio} times as fast as with psycopg")
+
+
+def order_entry(url: str, file: Path, rounds: int) -> None:
+    """Print the round trips of a transaction of 43 statements, and how fast it is with a replica."""
+    from benchmarks.postgres.clients import connect
+
+    workloads.load(connect(url, autocommit=True), "INTEGER")
+    address = f"{url}/?replica={file}"
+    reader = connect(address, autocommit=True)
+    wait_for_replica(partial(reader.query, "SELECT price FROM product WHERE id = 1"))
+    ours, theirs = (
+        partial(connect(each, autocommit=False).commit, workloads.order_entry, shop)
+        for shop, each in enumerate([address, url])
+    )
+    ratio = in_turn(rounds, ours, theirs)
+    trips = [statistics.median(round_trips(work) for _ in range(5)) for work in (ours, theirs)]
+    assert workloads.is_consistent(reader, 0)
+    print(f"order entry is {ratio} times as fast, with {trips[0]} round trips for {trips[1]}")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options of this benchmark."""
+    parser.add_argument("--rounds", type=int, default=5, help="more are surer (default 5)")
+    parser.add_argument(
+        "--picture", type=Path, help="draw the pages: the README shows docs/replica.svg"
+    )
+
+
+def run(options: argparse.Namespace) -> None:
+    """Measure and print."""
+    binary = find_rqlited()
+    if binary is None:
+        sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        url = stack.enter_context(rqlited(binary, folder / "node", foreign_keys=True)).url
+        single_writes(url, 10 * options.rounds)  # first, since a replica logs all tables
+        point_reads(url, folder / "items.db", 10 * options.rounds)
+        order_entry(url, folder / "orders.db", 10 * options.rounds)
+        far = stack.enter_context(far_away(url, FAR_SECONDS))
+        urls = {"on this machine": url, f"{FAR_SECONDS * 1000:.0f} ms away": far}
+        pages = django_pages(urls, folder, options.rounds)
+    if options.picture is not None:
+        draw(pages, options.picture)

@@ -1,0 +1,32 @@
+"""The picture of the README: the time of a page, as bars."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+# They can be read on white and on black.
+_GRAY, _BLUE = "#808080", "#2f81f7"
+_LEFT, _LONGEST, _ROW = 270, 290, 28
+
+
+def draw(pages: Mapping[tuple[str, bool], tuple[float, int]], file: Path) -> None:
+    """Write an SVG file. `pages` has the seconds and round trips, by the place and whether there is a replica."""
+    most = max(seconds for seconds, _ in pages.values())
+    parts = ['<text x="0" y="16" font-weight="bold">A Django page of 20 queries</text>']
+    y = 8
+    for (place, has_replica), (seconds, trips) in pages.items():
+        y += _ROW if has_replica else _ROW + 10
+        width = max(1.0, _LONGEST * seconds / most)
+        label, color = ("with a replica", _BLUE) if has_replica else ("without", _GRAY)
+        parts += [
+            *([] if has_replica else [f'<text x="0" y="{y}">leader {place}</text>']),
+            f'<text x="{_LEFT - 8}" y="{y}" text-anchor="end">{label}</text>',
+            f'<rect x="{_LEFT}" y="{y - 15}" width="{width:.1f}" height="20" fill="{color}"/>',
+            f'<text x="{_LEFT + width + 8:.1f}" y="{y}">{seconds * 1000:,.0f} ms, {trips} round trips</text>',
+        ]
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="760" height="{y + 14}" viewBox="0 0 760 {y + 14}" '
+        f'font-family="sans-serif" font-size="14" fill="{_GRAY}">'
+    )
+    file.write_text("\n".join([head, *parts, "</svg>\n"]))

@@ -1,0 +1,56 @@
+"""A server that is far away: a proxy that delays all bytes."""
+
+from __future__ import annotations
+
+import queue
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from urllib.parse import urlsplit
+
+
+@contextmanager
+def far_away(url: str, seconds: float) -> Iterator[str]:
+    """Yield another URL of a server, by which a round trip takes so many seconds more."""
+    address = urlsplit(url)
+
+    def accept(listener: socket.socket) -> None:
+        with suppress(OSError):  # the listener is closed
+            while True:
+                client, _ = listener.accept()
+                server = socket.create_connection((address.hostname, address.port or 0))
+                for source, target in ((client, server), (server, client)):
+                    target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    pieces: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
+                    _start(_receive, source, pieces, seconds / 2)
+                    _start(_deliver, pieces, target)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        _start(accept, listener)
+        yield f"http://127.0.0.1:{listener.getsockname()[1]}"
+
+
+def _start(function: Callable[..., None], *arguments: object) -> None:
+    threading.Thread(target=function, args=arguments, daemon=True).start()
+
+
+def _receive(
+    source: socket.socket, pieces: queue.SimpleQueue[tuple[float, bytes]], delay: float
+) -> None:
+    with suppress(OSError):
+        while piece := source.recv(1 << 16):
+            pieces.put((time.monotonic() + delay, piece))
+    pieces.put((0.0, b""))
+
+
+def _deliver(pieces: queue.SimpleQueue[tuple[float, bytes]], target: socket.socket) -> None:
+    with target, suppress(OSError):
+        while True:
+            due, piece = pieces.get()
+            if not piece:
+                target.shutdown(socket.SHUT_RDWR)
+                return
+            time.sleep(max(0.0, due - time.monotonic()))
+            target.sendall(piece)
