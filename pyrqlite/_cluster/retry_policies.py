@@ -25,6 +25,8 @@ T = TypeVar("T")
 
 # Well below the 30 seconds after which gunicorn kills a worker.
 EXACTLY_ONCE_SECONDS = 10.0
+# How often a transaction runs, by default, if it has conflicts.
+CONFLICT_ATTEMPTS = 20
 
 
 def leader_retry() -> tenacity.Retrying:
@@ -54,7 +56,7 @@ def exactly_once_retry() -> tenacity.Retrying:
     )
 
 
-def conflict_retry(attempts: int = 20) -> tenacity.Retrying:
+def conflict_retry(attempts: int = CONFLICT_ATTEMPTS) -> tenacity.Retrying:
     """Return a policy of up to so many attempts, with random pauses that grow to a second."""
     with fork_barrier():
         import tenacity

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
-from functools import partial
-from typing import TYPE_CHECKING
 
-from pyrqlite._cluster.retry_policies import Retries, conflict_retry
+from pyrqlite._cluster.retry_policies import CONFLICT_ATTEMPTS, Retries, conflict_retry
 from pyrqlite._database import database_name
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.mode import Isolation
@@ -52,9 +50,6 @@ from pyrqlite.errors import (
     SerializationError,
 )
 
-if TYPE_CHECKING:
-    import tenacity
-
 # After so many conflicts, a write with RETURNING is sent as it is. If that answer is lost, so are its rows.
 _RETURNING_ATTEMPTS = 3
 
@@ -67,8 +62,7 @@ def execute(
         return _execute_after_check(session, sql, parameters, options)
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue:
-        run = _write_rows if statement.is_dml else _dispatch
-        return run(session, statement, [adapt_row(statement, parameters)], options)
+        return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
     if (transaction := session.for_statement(writes=False)) is not None:
         return execute_in(
             session, transaction, statement, [adapt_row(statement, parameters)], options
@@ -137,16 +131,19 @@ def _write_at_once(
         if WritePlan.of(statement, schema).without_returning is None:
             # Other writers can defeat any transaction, but not a statement that is sent as it is.
             with suppress(SerializationError):
-                policy = partial(conflict_retry, _RETURNING_ATTEMPTS)
-                return (yield from _write_in_transaction(session, statement, rows, options, policy))
+                return (
+                    yield from _write_in_transaction(
+                        session, statement, rows, options, _RETURNING_ATTEMPTS
+                    )
+                )
     try:
         return (yield from write(session, statement, rows, options))
     except KeysOffError:
-        policy = partial(conflict_retry)  # only a transaction can do it
+        attempts = CONFLICT_ATTEMPTS  # only a transaction can do it
     except DatabaseError as caught:
         error = yield from resolve_violation(session, None, statement, caught)
         raise error from error.__cause__
-    return (yield from _write_in_transaction(session, statement, rows, options, policy))
+    return (yield from _write_in_transaction(session, statement, rows, options, attempts))
 
 
 def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]:
@@ -285,11 +282,7 @@ def _execute_first(
 
 
 def _write_in_transaction(
-    session: EngineSession,
-    statement: Statement,
-    rows: Rows,
-    options: CallOptions,
-    make_policy: Callable[[], tenacity.Retrying],
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, attempts: int
 ) -> Flow[Outcome]:
     """Run a write with RETURNING in a transaction of its own, which returns the rows before it is committed.
 
@@ -302,6 +295,6 @@ def _write_in_transaction(
             flow = execute_in(session, transaction, statement, rows, options)
             return (yield from transaction.commit_after(flow))
         except SerializationError as error:
-            retries = retries or Retries(make_policy())
+            retries = retries or Retries(conflict_retry(attempts))
             retries.failed(error)
     raise AssertionError("a policy ends with an attempt or with an error")
