@@ -51,7 +51,7 @@ from pyrqlite._plan.driver_tables import (
     VERSIONS,
     create,
 )
-from pyrqlite._plan.regions import SCHEMA, Region
+from pyrqlite._plan.regions import MOST_BUCKETS, SCHEMA, Region, short_write_set
 from pyrqlite._plan.row_keys import FORGET_ROW_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.errors import statement_error
@@ -298,6 +298,8 @@ def checked_notes(
     database = session.database
     if _SEQUENCES in writes:
         database.row_keys.clear()  # keys may begin anew
+    if len(writes) > MOST_BUCKETS:
+        writes = short_write_set(writes)
     now = database.clock.last_sent = database.clock.next()
     notes = [versions.note(writes, assertion, now, inserted)]
     if SCHEMA in writes and database.has_table(ROW_KEYS):

@@ -23,7 +23,15 @@ from pyrqlite._plan.clauses import (
 from pyrqlite._plan.cover_regions import MOST_KEYS, key_query, match_of
 from pyrqlite._plan.covers import Layout, NeedsServer, Picker, layouts_of, picker_of
 from pyrqlite._plan.footprint import Footprint, footprint
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Partition, Region, joint_bucket
+from pyrqlite._plan.regions import (
+    ANYTHING,
+    EVERYTHING,
+    MOST_BUCKETS,
+    SCHEMA,
+    Partition,
+    Region,
+    joint_bucket,
+)
 from pyrqlite._plan.terms import ScopeEntry, own_entries
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
@@ -305,6 +313,8 @@ def _narrow_query(
             return None
         read_set, keys = unspecified.union(map(match.partition.region, buckets)), None
         if partitions:
+            if len(read_set) > MOST_BUCKETS:  # not worth sending the values twice
+                return None
             bound = bind_stored(
                 [each.value(values) for operands in match.operands for each in operands]
             )

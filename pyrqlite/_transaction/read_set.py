@@ -8,7 +8,14 @@ from dataclasses import dataclass
 
 from pyrqlite import _clock
 from pyrqlite._database import versions
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region, partition_range
+from pyrqlite._plan.regions import (
+    ANYTHING,
+    EVERYTHING,
+    MOST_BUCKETS,
+    Region,
+    partition_range,
+    short_read_set,
+)
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._transaction.steps import CoverStep, Step
 
@@ -17,8 +24,6 @@ from pyrqlite._transaction.steps import CoverStep, Step
 _MOST_LISTED = 64
 # With more regions a commit would take longer than an occasional refusal.
 _MOST_ASSERTED = 5_000
-# If the covers of a table have more regions, a write to it would probably meet one anyway.
-_MOST_OF_TABLE = 512
 
 
 class Reliance(enum.IntEnum):
@@ -159,8 +164,8 @@ class ReadSet:
     def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
         """Return the regions that the commit asserts, each with the time of which it must not be newer."""
         regions = self._shown
-        if len(regions) > _MOST_OF_TABLE and not is_exact:
-            regions = self._with_whole_tables(regions)
+        if len(regions) > MOST_BUCKETS and not is_exact:
+            regions = short_read_set(self._with_whole_tables(regions))
         if len(regions) > _MOST_ASSERTED and not is_exact:
             regions = {ANYTHING, EVERYTHING}
         return dict.fromkeys(regions, self.time or 0)
@@ -172,7 +177,7 @@ class ReadSet:
             if type(step) is CoverStep:
                 of_tables.setdefault(step.cover.table, set()).update(step.regions)
         for table, found in of_tables.items():
-            if len(found) > _MOST_OF_TABLE:
+            if len(found) > MOST_BUCKETS:
                 regions = regions - found | {Region.whole_table(table)}
         return regions
 

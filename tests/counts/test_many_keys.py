@@ -129,6 +129,66 @@ def test_the_commit_finds_a_change_of_one_of_many_rows(
     assert left == (999 if conflicts else 399)
 
 
+@pytest.mark.usefixtures("short_transactions")
+@pytest.mark.parametrize(
+    "write",
+    [
+        "DELETE FROM customer",
+        pytest.param("UPDATE customer SET field_1 = 'x'", marks=pytest.mark.slow),
+    ],
+)
+def test_a_reader_of_one_row_meets_a_short_write_set(
+    one: Connection, other: Connection, write: str
+) -> None:
+    add_customers(other, "INTEGER")
+    one.execute("SELECT field_1 FROM customer WHERE id = 7").fetchall()
+    one.execute("UPDATE customer SET field_2 = 'y' WHERE id = 999")
+    cost = measure(
+        lambda: other.execute(f"{write} WHERE id IN ({','.join('?' * 600)})", [*range(600)])
+    )
+    assert cost.requests[-1].sent_bytes < 8000  # the statement has half of that
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+@pytest.mark.usefixtures("short_transactions")
+@pytest.mark.parametrize(
+    ("write", "conflicts"),
+    [
+        ("DELETE FROM customer WHERE id = 7", True),
+        pytest.param("DELETE FROM customer WHERE id = 999", False, marks=pytest.mark.slow),
+        pytest.param(
+            "UPDATE customer SET field_2 = 'y' WHERE id = 7", False, marks=pytest.mark.slow
+        ),
+    ],
+)
+def test_a_short_read_set_says_that_many_rows_exist(
+    one: Connection, other: Connection, write: str, conflicts: bool
+) -> None:
+    keys = [[key] for key in add_customers(other, "INTEGER")[:600]]
+    one.executemany("UPDATE customer SET field_1 = 'x' WHERE id = ?", keys)
+    other.execute(write)
+    if conflicts:
+        with pytest.raises(SerializationError):
+            one.commit()
+    else:
+        assert measure(one.commit).requests[-1].sent_bytes < 60 * len(keys) + 3000
+
+
+@pytest.mark.slow
+def test_a_read_by_an_index_sends_many_values_once(one: Connection, other: Connection) -> None:
+    add_customers(other, "INTEGER")
+    other.execute("CREATE INDEX by_field ON customer (field_1)")
+    one.execute("SELECT id FROM customer WHERE id = 1")  # loads the schema
+    values = [*map(KINDS["TEXT COLLATE NOCASE"], range(KEYS))]
+    text = f"SELECT id FROM customer {BY_KEYS.replace('id', 'field_1')}"
+    assert measure(lambda: one.execute(text, values)).requests[-1].sent_bytes < 45_000
+    other.execute("UPDATE customer SET field_1 = ? WHERE id = 5", values[:1])
+    one.execute("DELETE FROM customer WHERE id = 9")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
 STORED: Sequence[Any] = [
     *(1, 2.5, 2**53 + 1, 0.1 + 0.2, float("inf"), "7", "1.0", "a", "B ", "é", "x'00'", "n\0ul"),
     *(b"", b"\0", b"a"),
