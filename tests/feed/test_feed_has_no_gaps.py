@@ -52,6 +52,26 @@ def test_a_crash_after_each_change(
     assert catch_up(url, consumer) == []
 
 
+@pytest.mark.parametrize(
+    ("write", "rows"),
+    [
+        ("UPDATE t SET k = 'A'", [("A", 0), None, ("A", 0)]),
+        (
+            "INSERT INTO t VALUES (NULL, 1), (NULL, 2), (NULL, 3)",
+            [(None, 1), (None, 2), (None, 3)],
+        ),
+    ],
+)
+def test_a_crash_among_the_changes_of_one_logged_key(
+    url: str, consumer: Consumer, write: str, rows: list[object]
+) -> None:
+    table = "CREATE TABLE t (k TEXT COLLATE NOCASE PRIMARY KEY, a)"
+    begin(url, consumer, table, "INSERT INTO t VALUES ('a', 0)")
+    outside(url, write)
+    assert [change.row for _ in range(12) for change in consumer.read(1)] == rows
+    assert catch_up(url, consumer) == []
+
+
 def test_a_vacuum_resets_the_tables_without_a_key(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, ROWS, "CREATE TABLE plain AS SELECT a FROM t")
     outside(url, "DELETE FROM plain WHERE a = 'x'", "VACUUM")
@@ -234,8 +254,9 @@ def test_a_damaged_position_is_refused(url: str, consumer: Consumer) -> None:
             consumer.connection.changes(after=position)
 
 
+@pytest.mark.slow
 def test_random_statements(url: str) -> None:
-    assert fuzz(url, seed=1, statements=600)["comparisons"] > 3
+    assert fuzz(url, seed=1, statements=1000)["comparisons"] > 3
 
 
 @pytest.mark.slow

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from pyrqlite._database.changes.copies import in_copy_order, read_copy
@@ -162,29 +164,30 @@ class FeedReader:
             if self._names is None or fold(name) in self._names
         )
         stop = min([page.position.seq, *(seq for seq, _ in resets)])
+        # If the changes of a half handled row are others now, a later row of the log gives them all again.
         entries = sorted(
-            (
-                (seq, entry)
-                for name in page.changes.keys() - {fold(name) for _, name in resets}
-                for seq, entry in self._entries(page, name)
-                if seq <= stop
-            ),
-            key=lambda each: each[0],
+            (seq, number, entry)
+            for name in page.changes.keys() - {fold(name) for _, name in resets}
+            for seq, of_row in groupby(self._entries(page, name), itemgetter(0))
+            for number, (_, entry) in enumerate(of_row)
+            if seq <= stop and (seq - 1, number) >= (before.log.seq, before.handled)
         )
 
-        def at(seq: int) -> FeedPosition:
-            return before._replace(log=page.position._replace(seq=seq))
+        def at(seq: int, handled: int = 0) -> FeedPosition:
+            return before._replace(log=page.position._replace(seq=seq), handled=handled)
 
         after = at(stop)
         if resets and resets[0][0] == stop:
             name = resets[0][1]
-            entries.append((stop, _Entry(name)))
+            entries.append((stop, 0, _Entry(name)))
             table = self._tables.get(fold(name))
             if table is not None and table.name == name:
                 after = after._replace(copy=Copy(fold(name), "one", ()))
-        # One row of the log may give two changes. So each position is that before the next change.
-        positions = [*(at(seq - 1) for seq, _ in entries[1:]), after]
-        return [entry.at(each) for (_, entry), each in zip(entries, positions, strict=False)], after
+        # Each position is that before the next change.
+        positions = [*(at(seq - 1, number) for seq, number, _ in entries[1:]), after]
+        return [
+            entry.at(each) for (*_, entry), each in zip(entries, positions, strict=False)
+        ], after
 
     def _entries(self, page: Page, name: str) -> Iterator[tuple[int, _Entry]]:
         table = self._tables[name]

@@ -33,6 +33,8 @@ class FeedPosition(NamedTuple):
     copy: Copy | None = None
     # The schema has changed, and a VACUUM may have given other rowids to the tables without a primary key.
     may_be_renumbered: bool = False
+    # The next row of the log may give several changes. So many of them were handled.
+    handled: int = 0
 
     def text(self) -> str:
         """Return it as letters, digits, `.`, `-` and `_`."""
@@ -45,12 +47,12 @@ class FeedPosition(NamedTuple):
         """Return the position of `text`. Raises ProgrammingError for anything else."""
         try:
             data = base64.urlsafe_b64decode(text.split(".")[1] + "==")
-            log, tables, copy, may_be_renumbered = json.loads(data)
+            log, tables, copy, may_be_renumbered, handled = json.loads(data)
             if copy is not None:
                 table, which, after = copy
                 copy = Copy(str(table), which, None if after is None else (*map(_value, after),))
             names = None if tables is None else tuple(map(str, tables))
-            found = cls(Position(*map(int, log)), names, copy, may_be_renumbered)
+            found = cls(Position(*map(int, log)), names, copy, may_be_renumbered, int(handled))
         except (AttributeError, LookupError, TypeError, ValueError):
             found = None
         # The text has a checksum: a damaged one might skip changes.
