@@ -42,6 +42,7 @@ class Consumer:
                 self.tables[change.table].pop(change.key, None)
             else:
                 self.tables[change.table][change.key] = dict(change.row.items())
+            assert change.position != self.position, f"a restart would repeat {change} for ever"
             self.position = change.position
             handled.append(change)
         return handled
@@ -81,15 +82,20 @@ def opened(file: bytes) -> closing[apsw.Connection]:
     return closing(database)
 
 
+def user_tables(database: apsw.Connection) -> list[str]:
+    """Return the names of the user's ordinary tables."""
+    names = (
+        "SELECT name FROM pragma_table_list WHERE type = 'table'"
+        " AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_pyrqlite_*'"
+    )
+    return [str(name) for (name,) in database.execute(names)]
+
+
 def tables_in(file: bytes) -> Tables:
     """Return the rows of the user's ordinary tables, as plain SQLite reads them."""
     found: Tables = {}
     with opened(file) as database:
-        names = (
-            "SELECT name FROM pragma_table_list WHERE type = 'table'"
-            " AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_pyrqlite_*'"
-        )
-        for (name,) in list[Any](database.execute(names)):
+        for name in user_tables(database):
             described = "SELECT name, pk FROM pragma_table_xinfo(?)"
             places = dict(list[Any](database.execute(described, (name,))))
             key = sorted(filter(places.__getitem__, places), key=places.__getitem__) or ["_rowid_"]

@@ -1,4 +1,4 @@
-"""Compare a consumer of the feed with the server, after random statements, DDL, restores and trimming.
+"""Compare the feed and a replica with the server, after random statements, DDL, restores and trimming.
 
 python -m tests.feed.fuzz --seed 1 --statements 200000 --server rqlited --fk
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import io
+import logging
 import tempfile
 import warnings
 from collections import Counter
@@ -21,10 +22,14 @@ from unittest import mock
 import pyrqlite
 from pyrqlite._database.changes import pages, triggers
 from pyrqlite._database.changes.feed_position import FeedPosition
+from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.replica import follower
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.feed.consumer import Consumer, download, opened, outside, tables_in
+from tests.feed.replica import Replica
 from tests.feed.statements import Statements
+from tests.replica_file.sites import poll_next
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, RqlitedNode
 
@@ -36,7 +41,10 @@ _OBJECTS = (
 class Fuzzer:
     """One run on an empty database."""
 
-    def __init__(self, url: str, connection: pyrqlite.Connection, seed: int) -> None:
+    def __init__(
+        self, url: str, connection: pyrqlite.Connection, replica: Replica, seed: int
+    ) -> None:
+        self.replica = replica
         self.url, self.connection, self.random = url, connection, Random(seed)
         self.statements = Statements(self.random)
         self.consumer = Consumer(connection)
@@ -49,12 +57,14 @@ class Fuzzer:
 
     def run(self, statements: int) -> None:
         """Run so many statements. Raises AssertionError at the first difference."""
+        self.connection.execute("CREATE TABLE counter AS SELECT 0 AS n")
         self.connection.admin.track()
         actions = {
             self.write_outside: 30,
             self.write_by_driver: 10,
-            self.migrate: 5,
+            self.migrate: self.random.choice([1, 5]),
             self.read_some: 8,
+            self.poll: 20,
             self.compare: 10,
             self.restore: 1,
         }
@@ -64,6 +74,7 @@ class Fuzzer:
             else:
                 self.random.choices([*actions], [*actions.values()])[0]()
         self.compare()
+        self.counts["compared downloads"] = len(self.replica.downloads)
 
     def _record(self, who: str, statements: list[str]) -> list[str]:
         self.history += (f"{who}: {each}" for each in statements)
@@ -82,8 +93,9 @@ class Fuzzer:
 
     def _by_driver(self, statements: list[str]) -> None:
         way = self.random.choice(["autocommit", "transaction", "script"])
-        connection = self.connection
-        self._record(way, statements)
+        has_replica = self.random.random() < 0.5
+        connection = self.replica.connection if has_replica else self.connection
+        self._record(way + " with the replica" * has_replica, statements)
         with suppress(pyrqlite.DatabaseError), ExitStack() as stack:
             if way == "transaction" and statements != ["VACUUM"]:
                 stack.enter_context(connection.transaction())
@@ -162,22 +174,49 @@ class Fuzzer:
             oldest: int = database.execute("SELECT min(seq) FROM _pyrqlite_changes").get
         return oldest > FeedPosition.parse(self.consumer.position or "").log.seq
 
+    def poll(self) -> None:
+        """Keep the replica near the end of the log. Else it would download more often than apply changes."""
+        self.history.append("poll")
+        poll_next(self.replica.connection)
+        self.replica.connection.execute("SELECT n FROM counter")
+
     def compare(self) -> None:
+        # After either, no read may lack what was written before.
+        if self.random.random() < 0.5:
+            self.history.append("own write")
+            self.replica.connection.execute("UPDATE counter SET n = n + 1")
+        else:
+            poll_next(self.replica.connection)
+        file = download(self.url)
+        # Who comes first renews the triggers after the DDL of other programs.
+        if is_replica_first := self.random.random() < 0.5:
+            self.replica.check(file)
         self._read(None)
-        self.consumer.check(tables_in(download(self.url)))
+        self.consumer.check(tables_in(file))
+        if not is_replica_first:
+            self.replica.check(file)
         self.counts["comparisons"] += 1
         self.history.clear()
 
 
 def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
     """Run on an empty database, with a short log and small pages. Return what was done, and how often."""
+    # Tiny pages cost many requests, and a replica that is more than a page behind downloads.
+    rows, size = [(15, 10_000), (400, 3000), (150, 10_000), (400, 400), (400, 10_000)][seed % 5]
     with (
-        mock.patch.object(triggers, "KEPT_ROWS", 200),
-        mock.patch.multiple(pages, PAGE_ROWS=25 + seed % 50, PAGE_BYTES=200 * (1 + seed % 10)),
+        mock.patch.object(triggers, "KEPT_ROWS", 200 * (1 + seed % 3)),
+        mock.patch.multiple(pages, PAGE_ROWS=rows, PAGE_BYTES=size),
+        mock.patch.multiple(
+            follower, RETRY_SECONDS=0.01, _FIRST_PAUSE_SECONDS=0.0, _QUIET_SECONDS=0.0
+        ),
         warnings.catch_warnings(action="ignore"),
         closing(pyrqlite.connect(url, autocommit=True)) as connection,
+        tempfile.TemporaryDirectory() as folder,
+        ExitStack() as stack,
     ):
-        fuzzer = Fuzzer(url, connection, seed)
+        stack.callback(forget_clusters)  # it ends the thread of the replica
+        replica = stack.enter_context(closing(Replica(url, Path(folder, "replica.db"))))
+        fuzzer = Fuzzer(url, connection, replica, seed)
         try:
             fuzzer.run(statements)
         except Exception as error:
@@ -214,13 +253,18 @@ def main() -> None:
     parser.add_argument("--server", choices=["rqlited", "embedded"], default="rqlited")
     parser.add_argument("--fk", action="store_true", help="enforce foreign keys")
     options = parser.parse_args()
+    logging.getLogger("pyrqlite").setLevel(logging.ERROR)  # each download is a warning
     total: Counter[str] = Counter()
     seed = options.seed
     while (left := options.statements - total["statements"]) > 0:
         # A new database now and then, so that a seed repeats a failure in a short time.
         with _server(options.server, options.fk) as url:
             total += fuzz(url, seed, min(left, 5000))
-        print(f"seed {seed}: no difference.", ", ".join(f"{n} {what}" for what, n in total.items()))
+        print(
+            f"seed {seed}: no difference.",
+            ", ".join(f"{n} {what}" for what, n in total.items()),
+            flush=True,
+        )
         seed += 1
 
 

@@ -1,0 +1,78 @@
+"""A connection with a replica, compared with the file of the server."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import apsw
+
+import pyrqlite
+from pyrqlite import quote_name
+from pyrqlite._database.replica.reader import POSITION
+from tests.feed.consumer import opened, user_tables
+from tests.replica_file.sites import replica_of
+from tests.support.rqlited import wait_until
+from tests.transactions.clients import query
+
+
+class Replica:
+    """`connection` reads from the file at `path`."""
+
+    def __init__(self, url: str, path: Path) -> None:
+        self.path = path
+        self.connection = pyrqlite.connect(url, autocommit=True, replica=path)
+        # The numbers of the downloads that were compared.
+        self.downloads: set[int] = set()
+
+    def close(self) -> None:
+        self.connection.close()
+
+    def check(self, server_file: bytes) -> None:
+        """Fail unless the next reads have these rows, and the replica gets to them too."""
+        with opened(server_file) as server:
+            reads = {
+                sql: _texts(server.execute(sql))
+                for name in user_tables(server)
+                for sql in [f"SELECT * FROM {quote_name(name)}"]
+            }
+            expected = _content(server)
+        state = replica_of(self.connection)
+
+        def is_answered_by_file() -> bool:
+            before = state.reader.answers
+            for sql, rows in reads.items():
+                _assert_same(sql, _texts(query(self.connection, sql)), rows)
+            return state.reader.answers - before == len(reads)
+
+        wait_until(is_answered_by_file, what="the replica answers")
+        with closing(apsw.Connection(str(self.path), apsw.SQLITE_OPEN_READONLY)) as file:
+            file.set_busy_timeout(10_000)
+            with file:
+                _assert_same("the file", _content(file), expected)
+                self.downloads.add(file.execute(f"SELECT download FROM {POSITION}").get)
+
+
+def _texts(rows: Any) -> list[str]:
+    return sorted(map(repr, rows))
+
+
+def _content(database: apsw.Connection) -> list[str]:
+    """Return the definitions and rows of the user's tables, with their rowids, and whether the indexes agree."""
+    rows: list[object] = []
+    for name in user_tables(database):
+        defined = "SELECT sql FROM sqlite_schema WHERE tbl_name = ? AND type != 'trigger'"
+        has_rowid = not database.execute("SELECT wr FROM pragma_table_list(?)", (name,)).get
+        rows += database.execute(defined, (name,))
+        rows += database.execute("SELECT * FROM pragma_integrity_check(?)", (name,))
+        rows += database.execute(
+            f"SELECT ?, {'_rowid_, ' * has_rowid}* FROM {quote_name(name)}", (name,)
+        )
+    return _texts(rows)
+
+
+def _assert_same(what: str, own: list[str], real: list[str]) -> None:
+    assert own == real, (
+        f"{what}: only in the replica {set(own) - set(real)}, only on the server {set(real) - set(own)}"
+    )
