@@ -113,11 +113,15 @@ class IdempotencyKey:
             self.generation,
         ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
-    def store_counts(self, makes_rowid: bool) -> str:
-        """Return the statement that stores the counts of the one before it."""
+    def store_counts(self, makes_rowid: bool, row_query: Item | None = None) -> Item:
+        """Return the statement that stores the counts of the one before it; in a new line, the text of a query."""
         # Of several rows the last rowid depends on the order in which a node has made them.
         rowid = "iif(changes() = 1, last_insert_rowid(), NULL)" if makes_rowid else "NULL"
-        return f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid}) WHERE slot = {self.slot}"
+        update = f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid})"
+        if row_query is None:
+            return f"{update} WHERE slot = {self.slot}"
+        query, *values = [row_query] if isinstance(row_query, str) else row_query
+        return [f"{update}||char(10)||ifnull(({query}),'') WHERE slot = {self.slot}", *values]
 
     def invalidate(self) -> list[Item]:
         """Return the statements that use up this key, and read its counts.

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NoReturn
 
 from pyrqlite._database.dry_run import dry_run
 from pyrqlite._database.schema import current_schema, learn_columns
 from pyrqlite._database.session import Outcome, Session
+from pyrqlite._plan.packing.columns import EXACT, HEX, with_long_reals
 from pyrqlite._plan.packing.returning import PackedReturning, view_returned
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import NotSupportedError
+from pyrqlite.types import Value
 
 
 def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedReturning]]:
@@ -37,11 +41,31 @@ def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedR
             raise statement_error(f"no such table: {written}")
     if schema is not None and (view := view_returned(statement, schema)):
         yield from learn_columns(session, schema, view)
-    packed = plan.returning
-    is_exact = session.database.capabilities.has_exact_json_reals
-    if session.has_text_factory:
-        return packed.text_with_hex(long_reals=not is_exact), packed
-    return packed.text if is_exact else packed.text_with_long_reals, packed
+    return plan.returning.text(_packing(session)), plan.returning
+
+
+def _packing(session: Session) -> str:
+    packing = HEX if session.has_text_factory else EXACT
+    return (
+        packing if session.database.capabilities.has_exact_json_reals else with_long_reals(packing)
+    )
+
+
+def row_query(session: Session, plan: WritePlan, values: Sequence[Value]) -> Item | None:
+    """Return a query to follow the write, for the row of its RETURNING: one text, with a line for each array.
+
+    Return None if there is none, or no idempotency key to keep it with.
+    """
+    if not session.options.exactly_once or (row := plan.returned_row) is None:
+        return None
+    bound = bind_stored([operand.value(values) for _, operand in row.key if operand])
+    terms = [
+        f"{column} = {bound.templates.get(n, '{}').format('?') if operand else 'last_insert_rowid()'}"
+        for n, (column, operand) in enumerate(row.key, 1)
+    ]
+    lines = "||char(10)||".join(plan.returning.arrays(_packing(session)))
+    text = f"SELECT {lines} FROM {row.table} WHERE changes() = 1 AND {' AND '.join(terms)}"
+    return item(text, bound.values)
 
 
 def returned(result: Result, packed: PackedReturning) -> Outcome:

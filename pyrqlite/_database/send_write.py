@@ -90,8 +90,8 @@ def send_write(
 ) -> Flow[Answer]:
     """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
 
-    If the answer was lost and the write was applied, the results have no rows: only the counts of a single
-    statement (the rowid only if it made one row), and -1 for several statements.
+    If the answer was lost and the write was applied, the results have only the counts of a single statement (the
+    rowid only if it made one row), and -1 for several statements. They have rows only by the form's `row_query`.
 
     `turn` is the ticket with which it passes the gate; then the notes must not check that. It ends the ticket.
 
@@ -382,23 +382,26 @@ def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow
 
 
 class _Counts(NamedTuple):
-    """How many rows an applied write has changed, and the rowid that it made."""
+    """How many rows an applied write has changed, the rowid that it made, and the rows of its `row_query`."""
 
     changes: int
     rowid: int | None
+    rows: list[list[str]] | None = None
 
     @classmethod
     def read(cls, text: Any) -> _Counts:
         """Return the counts that were stored with a key; -1 if the driver has not written them."""
         with suppress(ValueError, TypeError):
-            changes, rowid = json.loads(text)
+            counts, *arrays = str(text).split("\n")
+            changes, rowid = json.loads(counts)
             if isinstance(changes, int) and isinstance(rowid, (int, type(None))):
-                return cls(changes, rowid)
+                return cls(changes, rowid, [arrays] * any(arrays) if arrays else None)
         return cls(-1, None)
 
     def answer(self, count: int) -> Answer:
         """Return the answer to a write of so many statements."""
-        first = Result(None, [], [], self.rowid, self.changes, None)
+        columns: list[str] | None = None if self.rows is None else []
+        first = Result(columns, [], self.rows or [], self.rowid, self.changes, None)
         rest = [Result(None, [], [], None, 0, None)] * (count - 1)
         return Answer([first, *rest])
 

@@ -18,6 +18,7 @@ from pyrqlite._database.reservations import (
     check_key_taken,
     with_next_key,
 )
+from pyrqlite._database.returning import row_query
 from pyrqlite._database.schema import (
     current_schema,
     expected_definitions,
@@ -129,7 +130,8 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     batch = yield from make_batch(session, prepared, options, unkeyed)
     counts, returns_rows = plan.counts, batch.packed is not None
     if is_queued or returns_rows:
-        form = WriteForm(plan.schema, None if is_queued else _expected(plan))
+        query = row_query(session, plan, rows[0]) if returns_rows else None
+        form = WriteForm(plan.schema, None if is_queued else _expected(plan), row_query=query)
     else:
         form = plan.form or _finish_form(plan)
     batch.makes_rowid = form.makes_rowid

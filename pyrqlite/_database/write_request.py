@@ -58,9 +58,11 @@ class WriteForm:
 
     `makes_rowid` says that a single statement makes a rowid. If it `resets_rowid`, results have NO_ROWID until a
     statement inserts a row. If it `joins`, it may go in one request with other writes: see `may_join`.
+
+    The text of `row_query` is stored with the idempotency key. It takes the place of a lost row of RETURNING.
     """
 
-    __slots__ = ("check", "closing", "joins", "makes_rowid", "opening")
+    __slots__ = ("check", "closing", "joins", "makes_rowid", "opening", "row_query")
 
     def __init__(
         self,
@@ -71,8 +73,9 @@ class WriteForm:
         makes_rowid: bool = False,
         resets_rowid: bool = False,
         joins: bool = False,
+        row_query: Item | None = None,
     ) -> None:
-        self.makes_rowid, self.joins = makes_rowid, joins
+        self.makes_rowid, self.joins, self.row_query = makes_rowid, joins, row_query
         self.check: list[Item] = [] if expected is None else [versions.assert_schema(expected)]
         # These have no values.
         self.opening: list[Item] = [] if begins_with_write else [versions.TAKE_LOCK]
@@ -110,7 +113,7 @@ class WriteRequest:
         if key is not None:
             sent.append(key.use())
             if len(self.items) == 1:
-                closing = [key.store_counts(form.makes_rowid), *closing]
+                closing = [key.store_counts(form.makes_rowid, form.row_query), *closing]
         if self.turn is not None:
             # An error of `tickets.leave` is shown as that of the first statement, so that must be the driver's.
             sent.append(versions.TAKE_LOCK)

@@ -127,8 +127,8 @@ def _write_at_once(
 ) -> Flow[Outcome]:
     """Write rows outside of the program's transactions."""
     if session.options.exactly_once and statement.has_returning and not options.queue:
-        schema = yield from current_schema(session)
-        if WritePlan.of(statement, schema).without_returning is None:
+        planned = WritePlan.of(statement, (yield from current_schema(session)))
+        if not (planned.without_returning or planned.returned_row):  # a lost answer would lose rows
             # Other writers can defeat any transaction, but not a statement that is sent as it is.
             with suppress(SerializationError):
                 return (

@@ -39,8 +39,10 @@ from pyrqlite._plan.packing.columns import (
 from pyrqlite._plan.packing.read import PackedRead, columns_query
 from pyrqlite._plan.packing.returning import (
     PackedReturning,
+    ReturnedRow,
     makes_rowid,
     pack_returning,
+    returned_row,
     returns_only_key,
 )
 from pyrqlite._plan.regions import Partition
@@ -286,6 +288,11 @@ class WritePlan(Plan):
         ):
             return self.variant(statement.variant(statement.without_returning))
         return None
+
+    @cached_property
+    def returned_row(self) -> ReturnedRow | None:
+        """Where a query finds the row of its RETURNING afterwards; None if none can."""
+        return returned_row(self.statement, self.schema, self.counts)
 
     @cached_property
     def is_packable(self) -> bool:

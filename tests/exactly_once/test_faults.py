@@ -92,11 +92,12 @@ WORKS = (
     ),
     Work(
         "returning",
-        lambda c: c.execute(f"{COUNT} RETURNING n").fetchall(),
+        lambda c: c.execute(f"{COUNT} RETURNING n + 0").fetchall(),
         ([(1,)],),
         [(1, 1)],
         has_dry_run=True,
     ),
+    Work("kept row", lambda c: c.execute(f"{COUNT} RETURNING n").fetchall(), ([(1,)],), [(1, 1)]),
     Work(
         "transaction",
         _transaction,

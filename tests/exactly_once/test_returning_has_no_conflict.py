@@ -19,6 +19,8 @@ from tests.exactly_once.proxy import (
 )
 
 COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
+# With a plain column it would be no transaction.
+RETURNING = f"{COUNT} RETURNING n + 0"
 
 
 class Rival:
@@ -43,7 +45,7 @@ def contended(bank: Bank, rival: Rival) -> Proxy:
 def test_a_row_that_always_changes(bank: Bank) -> None:
     rival = Rival(bank, forward)
     connection = bank.connect(contended(bank, rival))
-    [(n,)] = connection.execute(f"{COUNT} RETURNING n").fetchall()
+    [(n,)] = connection.execute(RETURNING).fetchall()
     assert bank.rows() == [(1, rival.counted + 1)] == [(1, n)]
 
 
@@ -56,6 +58,6 @@ def test_its_lost_rows_are_an_error(bank: Bank) -> None:
     rival = Rival(bank, lose_first)
     connection = bank.connect(contended(bank, rival))
     with pytest.raises(OutcomeUnknownError, match="was applied, but") as caught:
-        connection.execute(f"{COUNT} RETURNING n")
+        connection.execute(RETURNING)
     assert caught.value.applied
     assert bank.rows() == [(1, rival.counted + 1)]

@@ -564,7 +564,7 @@ class TestForeignKeys:
 def test_returning_exactly_once_waits_for_its_turn_after_a_conflict(
     connect: Connect, other: Connection
 ) -> None:
-    sql = "UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a"
+    sql = "UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a + 0"  # an expression needs a transaction
     other.execute("INSERT INTO t VALUES (1, 10, 'x')")
     sure = connect(autocommit=True, exactly_once=True)
     assert query(sure, sql) == [(11,)]

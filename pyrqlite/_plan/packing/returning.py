@@ -15,13 +15,18 @@ never sees the user's statement, and can neither overlook nor rewrite it. The fi
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import NamedTuple
 
-from pyrqlite._forks import cached_property
+from pyrqlite._plan.clauses import Operand
+from pyrqlite._plan.counts import Counts
+from pyrqlite._plan.covers import NeedsServer, layouts_of
 from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.packing.columns import EXACT, HEX, MAX_ARGUMENTS, with_long_reals
+from pyrqlite._plan.packing.columns import MAX_ARGUMENTS
 from pyrqlite._plan.packing.read import unpack_rows
+from pyrqlite._plan.terms import operands_of, own_entries
 from pyrqlite._protocol.errors import statement_error
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql import tree
@@ -47,28 +52,13 @@ class PackedReturning:
     columns: tuple[tuple[str, str], ...]
     with_rowid: bool
 
-    @cached_property
-    def text(self) -> str:
-        """The statement to send."""
-        return self._text(EXACT)
+    def text(self, packing: str) -> str:
+        """Return the statement to send, with a packing of `columns.py`."""
+        return f"{PREAMBLE}{self.head}RETURNING {','.join(self.arrays(packing))}{self.tail}"
 
-    @cached_property
-    def text_with_long_reals(self) -> str:
-        """The same for a server whose JSON functions round a REAL."""
-        return self._text(with_long_reals(EXACT))
-
-    def text_with_hex(self, *, long_reals: bool) -> str:
-        """Return the same for texts that need not be UTF-8. `rows` has lone surrogates for their other bytes."""
-        return self._text(with_long_reals(HEX) if long_reals else HEX)
-
-    def _text(self, packing: str) -> str:
-        values = [packing.format(value) for value in self.values[: len(self.columns)]]
-        values += self.values[len(self.columns) :]
-        arrays = [
-            f"json_array({','.join(values[start : start + MAX_ARGUMENTS])})"
-            for start in range(0, len(values), MAX_ARGUMENTS)
-        ]
-        return f"{PREAMBLE}{self.head}RETURNING {','.join(arrays)}{self.tail}"
+    def arrays(self, packing: str) -> Sequence[str]:
+        """Return the SQL of the arrays of a row."""
+        return _arrays(self.values, len(self.columns), packing)
 
     def rows(self, packed: Sequence[Sequence[str]]) -> tuple[Rows, int | None]:
         """Return the rows in the server's result, and the rowid of the last one."""
@@ -77,6 +67,15 @@ class PackedReturning:
         if not self.with_rowid:
             return rows, None
         return [row[:-1] for row in rows], rows[-1][-1] if rows else None
+
+
+@lru_cache(256)
+def _arrays(values: tuple[str, ...], shown: int, packing: str) -> Sequence[str]:
+    packed = [*map(packing.format, values[:shown]), *values[shown:]]
+    return [
+        f"json_array({','.join(packed[start : start + MAX_ARGUMENTS])})"
+        for start in range(0, len(packed), MAX_ARGUMENTS)
+    ]
 
 
 def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturning:
@@ -114,6 +113,40 @@ def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
         isinstance(entry, tree.ResultColumn) and _cell(statement, entry, table).sql == key
         for entry in insert.returning.columns
     )
+
+
+class ReturnedRow(NamedTuple):
+    """The table and the key by which a query finds the one row of a RETURNING after its write."""
+
+    table: str  # quoted, as the columns are
+    key: Sequence[tuple[str, Operand | None]]  # None stands for the last rowid
+
+
+def returned_row(statement: Statement, schema: Schema | None, counts: Counts) -> ReturnedRow | None:
+    """Return where the row of a RETURNING is; None unless it shows only stored columns of one row."""
+    write, table = statement.tree, written_table(statement, schema)
+    if schema is None or table is None or counts.has_side_effects:
+        return None
+    if not isinstance(write, tree.Write) or write.returning is None:
+        return None
+    stored = {_qualify(table, column.name) for column in table.columns}
+    if not stored.issuperset(cell.sql for cell in _cells(statement, write.returning, table)):
+        return None
+    name = quote_name(table.name)
+    if counts.is_one_row and counts.may_insert and not counts.is_ambiguous and table.rowid_name:
+        return ReturnedRow(name, [(_qualify(table, table.rowid_name), None)])
+    if not isinstance(write, tree.Update):
+        return None
+    assigned = {column.folded for each in write.assignments for column in each.columns}
+    if any(map(table.is_rowid, assigned)):
+        return None
+    found = operands_of(own_entries(write, schema)[0].terms)
+    known = {each: values[0] for each, values in found.items() if len(values) == 1}
+    with suppress(NeedsServer):
+        for key in layouts_of(schema)[fold(table.name)].keys:
+            if known.keys() - assigned >= {*key}:
+                return ReturnedRow(name, [(_qualify(table, each), known[each]) for each in key])
+    return None
 
 
 def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
