@@ -24,6 +24,8 @@ from pyrqlite._sql.statement import Statement
 _REPLACEMENT = "\ufffd"
 # Before a name, it stands for the foreign keys with actions that refer to this table. No name has a NUL.
 CHILDREN_OF = "\0"
+# Of the name of a trigger of the driver, up to the end of its digest.
+_OWN_NAME_LENGTH = len(INTERNAL_PREFIX) + 16
 
 
 class Fingerprint(NamedTuple):
@@ -79,7 +81,9 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     # The server compiles this for each write, and each call and parameter adds to that.
     is_known = f"rtrim(sql, ';') IN ({','.join('?' * len(values))})"
     if own:
-        is_known += f" OR name IN ({_literals(own)})"
+        # The names of a table's triggers begin alike. For a list of three or more, SQLite would make an index.
+        starts = _literals(sorted({name[:_OWN_NAME_LENGTH] for name in own}))
+        is_known = f"substr(name, 1, {_OWN_NAME_LENGTH}) IN ({starts}) OR {is_known}"
     differs = one_line(f"""
         (
             -- Each known definition counts 1. An unknown one outweighs them all.

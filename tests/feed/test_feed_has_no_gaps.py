@@ -107,6 +107,20 @@ def test_a_restore_that_uses_a_number_again(url: str, consumer: Consumer) -> Non
         consumer.read()
 
 
+@pytest.mark.parametrize("write", ["INSERT INTO t VALUES (2, 0)", "INSERT INTO u VALUES (1)"])
+def test_a_restore_that_only_other_programs_follow(
+    url: str, consumer: Consumer, write: str
+) -> None:
+    begin(url, consumer, TABLE, "CREATE TABLE u (id INTEGER PRIMARY KEY)")
+    backup = download(url)
+    outside(url, "INSERT INTO t VALUES (1, 0)")
+    consumer.read()
+    restore(url, backup)
+    outside(url, write)
+    with pytest.raises(PositionLostError, match="restored"):
+        consumer.read()
+
+
 def test_a_restore_of_what_was_after_the_position(url: str, consumer: Consumer) -> None:
     """The consumer has a row that is newer than the backup, although its position is older."""
     begin(url, consumer, TABLE)

@@ -114,9 +114,9 @@ def test_tracking_outlasts_a_migration(
         for statement in migration.split(";"):
             (one if way == "transaction" else other).execute(statement)
         one.commit()
-    outsider(f"DELETE FROM _pyrqlite_versions WHERE name = '{table}*'")
+    outsider(f"UPDATE _pyrqlite_versions SET n = 0 WHERE name = '{table}*'")
     outsider(f"INSERT INTO {table} (a) VALUES (1)")
-    assert query(other, f"SELECT 1 FROM _pyrqlite_versions WHERE name = '{table}*'") == [(1,)]
+    assert query(other, f"SELECT n > 0 FROM _pyrqlite_versions WHERE name = '{table}*'") == [(1,)]
     other.admin.untrack(table)
     other.execute(f"DELETE FROM {table}")
     assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []

@@ -14,6 +14,7 @@ from pyrqlite._database import versions
 from pyrqlite._database.changes.triggers import (
     STAMP,
     Triggers,
+    add_versions,
     drop,
     has_log,
     is_intact,
@@ -152,8 +153,12 @@ def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
     if wanted or names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted):
         key_length = max((len(logged_table(each).key) for each in outdated.values()), default=1)
         items += _prepare_log(schema, key_length)
-        for table in outdated.values():
-            items += [*_create(triggers_of(table)), _set_state(table.name, _LOGGED)]
+        for name, table in outdated.items():
+            items += [
+                *_create(triggers_of(table)),
+                add_versions(name),
+                _set_state(table.name, _LOGGED),
+            ]
         # Changes may be missing from the log, and DDL changes rows without a trigger.
         stopped = [schema.objects[name][0].name for name in unwanted]
         items += log_resets([*gone, *stopped, *(table.name for table in outdated.values())])

@@ -23,9 +23,7 @@ KEPT_ROWS = 1_000_000
 # The time of the driver's last write request: the same on all nodes, and another one after a restore.
 STAMP = f"(SELECT n FROM {VERSIONS} WHERE name = 'watermark')"
 # A write of the driver notes more exactly what it changes. Between these statements the log notes nothing.
-BEGIN = (
-    f"INSERT INTO {VERSIONS} VALUES ('driver', 1) ON CONFLICT (name) DO UPDATE SET n = excluded.n"
-)
+BEGIN = f"REPLACE INTO {VERSIONS} VALUES ('driver', 1)"
 END = f"DELETE FROM {VERSIONS} WHERE name = 'driver'"
 
 Triggers = Mapping[str, str]  # by name, the SQL that follows it; in the order of their creation
@@ -87,29 +85,36 @@ def is_intact(schema: Schema, name: str) -> bool:
 
 def log_triggers() -> Triggers:
     """Return the triggers of the log itself. One trims it. One gives the writes of other programs a version."""
-    # The write set of a table, without its name.
-    regions = (
-        Region.unspecified_rows(""),
-        Region.whole_table(""),
-        Partition.by_existence("").unspecified,
-    )
-    rows = ", ".join(f"(new.name || {quote_text(region)})" for region in regions)
+    regions = ", ".join(f"new.name || {quote_text(region)}" for region in _write_set(""))
     trim = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN new.seq % {min(KEPT_ROWS, 1024)} = 0
         BEGIN DELETE FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS}; END
     """)
+    # The server compiles it for each write, also for those of the driver. An upsert would take twice as long.
     note = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN NOT EXISTS (SELECT 1 FROM {VERSIONS} WHERE name = 'driver')
         BEGIN
-            INSERT INTO {VERSIONS}
+            UPDATE {VERSIONS}
             -- The clock plus one: the time of day would differ between nodes.
-            SELECT column1, coalesce((SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}'), 0) + 1
-            -- Without WHERE, SQLite would take ON for a part of a join.
-            FROM (VALUES ('{ANYTHING}'), {rows}) WHERE 1
-            ON CONFLICT (name) DO UPDATE SET n = excluded.n;
+            SET n = 1 + (SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}')
+            WHERE name IN ('{ANYTHING}', {regions});
         END
     """)
     return _named([trim, note])
+
+
+def add_versions(table: str) -> str:
+    """Return the statement that makes the rows which the log's trigger updates for a table (folded)."""
+    rows = ", ".join(f"({quote_text(region)}, 0)" for region in _write_set(table))
+    return f"INSERT OR IGNORE INTO {VERSIONS} VALUES {rows}"
+
+
+def _write_set(table: str) -> tuple[Region, ...]:
+    return (
+        Region.unspecified_rows(table),
+        Region.whole_table(table),
+        Partition.by_existence(table).unspecified,
+    )
 
 
 def key_columns(count: int) -> list[str]:
