@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from pyrqlite._plan.alike import CLOCK_KEYWORDS, GUARDED_FUNCTIONS, check_alike
@@ -13,6 +14,7 @@ from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
 
 _PATTERN_FUNCTIONS = words("glob like")
+_NAMES_PATTERN = re.compile(r"\b(glob|like)\W")
 # The file has to look at the values of each call of these.
 CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
 # Such tables differ between files that have the same rows.
@@ -31,9 +33,11 @@ def local_text(statement: Statement, schema: Schema) -> str:
         if node is not query and any(True for _ in _matched(node)):
             raise NeedsServer("a view or a generated column has a pattern")
     # In apsw's build no pattern matches a blob. The server takes it for a text.
-    edits = []
+    edits: list[Edit] = []
     for each in _matched(query):
         edits += Edit(each.start, each.start, "CAST("), Edit(each.stop, each.stop, " AS TEXT)")
+    if edits and any(_NAMES_PATTERN.search(name.folded) for name in query.walk(tree.Name)):
+        raise NeedsServer("it may name a column of a subquery by a text that the edits change")
     return splice(statement.text, edits)
 
 
