@@ -26,9 +26,9 @@ class Client:
         world = ASYNCIO if program.asyncio else SYNC
         # With asyncio each call is another task, which would wait for a lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
-        self.connection = world.connect(
-            url, exactly_once=program.exactly_once, local=file, **options
-        )
+        if program.file is not None:
+            options = {program.file: file, **options}
+        self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks

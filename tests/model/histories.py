@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from itertools import product
 from random import Random
 
-from tests.model.program import Call, Mode, Program, Step
+from tests.model.program import Call, FileOption, Mode, Program, Step
 from tests.model.schemas import COMMON, SEARCH, random_schema
 from tests.model.statements import Statements
 
@@ -48,14 +48,14 @@ def random_program(seed: int, length: int = STEPS) -> Program:
     return Program(tuple(setup), tuple(steps), modes, *options)
 
 
-def with_file(program: Program, seed: int) -> Program:
+def with_file(program: Program, seed: int, file: FileOption) -> Program:
     """Return the program for clients that read a local file, which is late at times."""
     random, steps = Random(seed), list[Step]()
     for step in program.steps:
         if random.random() < 0.1:
             steps.append(Step(0, "lag" if random.random() < 0.25 else "follow"))
         steps.append(step)
-    return program._replace(steps=tuple(steps), has_file=True)
+    return program._replace(steps=tuple(steps), file=file)
 
 
 def _client(statements: Statements) -> Iterator[Step]:

@@ -18,7 +18,8 @@ the same outcome for each of its steps.
 - The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
   an INSERT with an INTEGER PRIMARY KEY.
 - From its first write on, a transaction of `sqlite3` has the lock. Then others cannot write, except by the queue or
-  without the driver: they get "database is locked". A restore may end the lock.
+  without the driver: they get "database is locked". As in SQLite, a write that fails may keep the lock.
+  A restore may end it.
 - With a local file, the lifetime of a transaction begins at the state of that file, unless that lacks a write of a
   client. That explains neither the error of a first write, nor anything under the lock.
 - Any other error that SQLite does not raise is a difference.
@@ -51,6 +52,7 @@ class Model:
         self.has_met_outside_ddl = False  # during the open transaction
         self.has_rival_for_keys = False  # during the open transaction
         self.has_met_restore = False  # during the open transaction
+        self._has_refused_write = False  # during the open transaction
         self._events: list[Event] = []  # of the open transaction
         self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
         self._inserts: list[Event] = []  # those with automatic keys, also undone ones
@@ -67,7 +69,8 @@ class Model:
 
     @property
     def may_have_lock(self) -> bool:
-        return self.mode == "sqlite3" and any(_is_write(step) for step, _ in self._events)
+        has_tried = self._has_refused_write or any(_is_write(step) for step, _ in self._events)
+        return self.mode == "sqlite3" and bool(self._events) and has_tried
 
     @property
     def has_lock(self) -> bool:
@@ -90,6 +93,7 @@ class Model:
             self._first = self._began if self.file_state is None else self.file_state
             self.has_met_outside_ddl, self.has_met_restore, self._undone = False, False, []
             self.has_rival_for_keys, self._inserts, self._outdated = False, [], []
+            self._has_refused_write = False
         if told.error == "SerializationError":
             self._judge_conflict(step, told)
             return True
@@ -261,6 +265,7 @@ class Model:
         self.knows_functions &= step.is_read
         if told.in_transaction and not self._events:
             self.judge(Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
+        self._has_refused_write |= _is_write(step)
 
     def _judge_keys(self, step: Step, told: Outcome) -> None:
         if step.call == "commit" and not told.error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Literal, NamedTuple
 
 Mode = Literal["serializable", "read committed", "autocommit", "sqlite3"]
+FileOption = Literal["local", "replica"]
 Call = Literal[
     "execute",
     "executemany",
@@ -17,7 +18,7 @@ Call = Literal[
     "shell",  # bare HTTP, without the driver
     "backup",
     "restore",  # client 0 does it by bare HTTP, the others by the driver
-    "lag",  # these three are for `LocalFile`
+    "lag",  # these three are for the file
     "miss",
     "follow",
 ]
@@ -86,7 +87,7 @@ class Program(NamedTuple):
     asyncio: bool = False
     exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
-    has_file: bool = False  # the clients read a `LocalFile`
+    file: FileOption | None = None  # the clients read a `LocalFile` or a `Replica`
 
     def source(self, server: str) -> str:
         """Return a Python file that runs the program, and fails if there is a difference."""

@@ -12,9 +12,8 @@ from unittest import mock
 
 import pyrqlite
 from pyrqlite._database.database import forget_clusters
-from pyrqlite._database.local import node_file
 from tests.model.client import Client
-from tests.model.local_file import LocalFile
+from tests.model.local_file import FILES, File
 from tests.model.model import Model
 from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
 from tests.model.program import Difference, Outcome, Program, Step
@@ -57,17 +56,16 @@ class Run:
         # The garbage collector does not see the cycle through a function of SQLite.
         for oracle in (self.shell, *(model.oracle for model in self.models)):
             stack.callback(oracle.db.close)
-        self.file = LocalFile(urls[0], stack) if program.has_file else None
+        self.file = FILES[program.file](urls[0], stack) if program.file else None
         # The state after the last write of a client. A file that lacks it must not answer.
         self._own_state = 0
-        self._answers = 0
         path = self.file and self.file.path
         self.clients = [
             stack.enter_context(closing(Client(urls[number % len(urls)], mode, program, path)))
             for number, mode in enumerate(program.modes)
         ]
         calls = {step.call for step in program.steps}
-        if "shell" in calls:
+        if "shell" in calls or program.file == "replica":
             self._track(program.setup)
         if "restore" in calls:
             self._back_up()
@@ -93,18 +91,17 @@ class Run:
             self._write_without_driver(step)
         else:
             before = self.states[-1]
+            answers = self.file.answers if self.file else 0
             self._call(self.clients[step.client], self.models[step.client], step)
-            if self.file is not None and contents_of(before) != contents_of(self.states[-1]):
-                self._own_state = len(self.states) - 1
+            if self.file is not None:
+                self.counts["answers of the file"] += self.file.answers - answers
+                if contents_of(before) != contents_of(self.states[-1]):
+                    self._own_state = len(self.states) - 1
 
-    def _update_file(self, file: LocalFile) -> None:
+    def _update_file(self, file: File) -> None:
         file.update(len(self.states) - 1)
         for model in self.models:
             model.file_state = max(file.state, self._own_state)
-        reader = node_file.acquire(file.path)
-        self.counts["answers of the file"] += reader.answers - self._answers
-        self._answers = reader.answers
-        node_file.release(reader)
 
     def compare_nodes(self) -> None:
         truth = contents_of(self.states[-1])

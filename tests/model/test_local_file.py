@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.model.histories import random_program, with_file
-from tests.model.program import Mode, Program
+from tests.model.program import FileOption, Mode, Program
 from tests.model.search import Checker
 from tests.model.test_sabotages import (
     GET,
@@ -28,7 +28,7 @@ def on_file(mode: Mode, *lines: str) -> Program:
     program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
     counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT)"
     setup = (*program.setup, counter, "INSERT INTO counter VALUES (7)")
-    return program._replace(setup=setup, has_file=True)
+    return program._replace(setup=setup, file="local")
 
 
 SABOTAGES = {
@@ -88,10 +88,11 @@ def test_model_notices(checker: Checker, rule: str) -> None:
     [("embedded", 2), pytest.param("rqlited", 4, marks=[pytest.mark.rqlited, pytest.mark.slow])],
     indirect=["checker"],
 )
-def test_random_programs(checker: Checker, programs: int) -> None:
+@pytest.mark.parametrize("file", ["local", "replica"])
+def test_random_programs(checker: Checker, programs: int, file: FileOption) -> None:
     counts: Counter[str] = Counter()
     for seed in range(round(programs * SCALE)):
-        program = with_file(random_program(seed), seed)
+        program = with_file(random_program(seed), seed, file)
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
     assert counts["answers of the file"] > 0
