@@ -334,10 +334,10 @@ def _read_with_clock(
 
 
 def shared_if_alike(session: Session, *kind: Hashable) -> Share | None:
-    """Return how one request serves all that wait with this kind; None for a server in this process."""
+    """Return how one request serves all with this kind and time-out; None for a server in this process."""
     if session.options.is_embedded:
         return None
-    return lambda _: Alike(session.database.clock, *kind)
+    return lambda _: Alike(session.database.clock, session.options.timeout, *kind)
 
 
 def send_query(

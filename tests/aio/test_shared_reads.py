@@ -302,6 +302,19 @@ def test_a_deadline_ends_no_other_read(
     run(test)
 
 
+def test_only_equal_timeouts_share_a_load_of_the_schema(
+    run: Callable[[Test], None], wire: Wire, server: RunningServer
+) -> None:
+    async def test(connection: aio.AsyncConnection) -> None:
+        others = [await aio.connect(server.url, autocommit=True, timeout=t) for t in (5, 60, 5)]
+        connection.session.database.expire_schema()
+        await asyncio.gather(*[rows(each, BY_ID, [1]) for each in others])
+        assert [each.timeout for each in wire.requests if "strong" in each.target] == [5, 60]
+        await asyncio.gather(*[each.close() for each in others])
+
+    run(test)
+
+
 def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
     waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
     send, join = Urllib3Transport.send, groups.Lanes.join
