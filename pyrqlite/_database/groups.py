@@ -204,6 +204,7 @@ class Lanes:
 
     def seconds_to_wait(self, member: Member) -> float | None:
         """Return for how long a member may sleep; None if its wait is over. A slow request loses the turn here."""
+        carrier = None
         with self._lock:
             now = monotonic()
             if member.is_done:
@@ -218,9 +219,10 @@ class Lanes:
                 return None
             else:
                 if lane.is_slow():
-                    self._pass_turn(member.lane, lane)
+                    carrier = self._pass_turn(member.lane, lane)
                 seconds = max(lane.since + PATIENCE - now, PATIENCE / 10)
-            return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
+        self._start_carrier(carrier)
+        return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
 
     def leave(self, member: Member) -> None:
         """Take a member out of its lane, and pass the turn on if it has that."""
@@ -231,20 +233,27 @@ class Lanes:
             lane = self._lanes.get(member.lane)
             if lane is None or member.is_taken:
                 return
-            if lane.turn is member:
-                self._pass_turn(member.lane, lane)
-            elif member in lane.waiting:
+            if member in lane.waiting:
                 lane.waiting.remove(member)
+            carrier = self._pass_turn(member.lane, lane) if lane.turn is member else None
+        self._start_carrier(carrier)
 
-    def _pass_turn(self, key: Hashable, lane: _Lane) -> None:
+    def _pass_turn(self, key: Hashable, lane: _Lane) -> NextGroup | None:
+        """Give the turn to those who wait. Return what `_start_carrier` has to get."""
         if not lane.waiting:
             del self._lanes[key]
-            return
+            return None
         lane.turn, lane.since = object(), monotonic()
-        is_alone = lane.is_exclusive and len(lane.waiting) == 1
-        if is_alone or not self._start(partial(self._next_group, key, lane.turn)):
-            lane.turn = member = lane.waiting.pop(0)
+        if lane.is_exclusive and len(lane.waiting) == 1:
+            lane.turn = member = lane.waiting.pop()
             member.finish(None)
+            return None
+        return partial(self._next_group, key, lane.turn)
+
+    def _start_carrier(self, next_group: NextGroup | None) -> None:
+        # Not under the lock: the start waits for the new thread, in which a finalizer may send a request first.
+        if next_group is not None and not self._start(next_group):
+            dismiss(next_group)
 
     def _next_group(self, key: Hashable, turn: object) -> Group | None:
         with self._lock:
@@ -262,9 +271,17 @@ class Lanes:
             del lane.waiting[:count]
             lane.since = monotonic()
             # A full group need not wait for the one before.
-            if lane.waiting or not lane.is_exclusive:
-                self._pass_turn(key, lane)
-            return group
+            is_passed = lane.waiting or not lane.is_exclusive
+            carrier = self._pass_turn(key, lane) if is_passed else None
+        self._start_carrier(carrier)
+        return group
+
+
+def dismiss(next_group: NextGroup) -> None:
+    """Let the members of a carrier that does not run send their requests themselves."""
+    while group := next_group():
+        for member in group.members:
+            member.finish(None)
 
 
 # Threads

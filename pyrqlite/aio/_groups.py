@@ -7,7 +7,15 @@ from collections.abc import Awaitable, Callable
 from contextvars import Context
 from functools import partial
 
-from pyrqlite._database.groups import Group, Lanes, Member, NextGroup, may_wait, raise_interruption
+from pyrqlite._database.groups import (
+    Group,
+    Lanes,
+    Member,
+    NextGroup,
+    dismiss,
+    may_wait,
+    raise_interruption,
+)
 from pyrqlite._transport.io import Request, RequestKind, Response
 from pyrqlite.node import Node
 
@@ -76,9 +84,8 @@ def _end_task(
     running: set[asyncio.Task[None]], next_group: NextGroup, task: asyncio.Task[None]
 ) -> None:
     running.discard(task)
-    while task.cancelled() and (group := next_group()):  # nobody else would send them
-        for member in group.members:
-            member.finish(None)
+    if task.cancelled():
+        dismiss(next_group)
 
 
 async def _carry(next_group: NextGroup) -> None:

@@ -78,7 +78,8 @@ def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
 
 def _pass_turn(lanes: groups.Lanes, key: Any) -> None:
     with lanes._lock:
-        lanes._pass_turn(key, lanes._lanes[key])
+        carrier = lanes._pass_turn(key, lanes._lanes[key])
+    lanes._start_carrier(carrier)
 
 
 def together(calls: Sequence[Call]) -> list[Any]:

@@ -306,7 +306,7 @@ def test_ctrl_c_in_the_sender_passes_the_turn_on(callers: Callers) -> None:
 
 
 @only_threads
-def test_without_a_new_thread_the_members_go_one_by_one(
+def test_without_a_new_thread_each_member_goes_alone(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_: threading.Thread) -> None:
@@ -315,7 +315,7 @@ def test_without_a_new_thread_the_members_go_one_by_one(
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", refuse)
     first.answer()
-    assert [answered(callers.next()), answered(callers.next())] == [b"a", b"b"]
+    assert {answered(callers.next()), answered(callers.next())} == {b"a", b"b"}
     assert results(waiting) == [b"a", b"b"]
 
 
@@ -334,3 +334,21 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
     first.answer()
     assert answered(callers.next()) == b"a b"
     results(waiting)
+
+
+@only_threads
+def test_a_finalizer_in_a_carrier_that_starts_may_send_a_request(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # `start` waits for the new thread, in which the garbage collector may run first.
+    def collect_and_start(thread: threading.Thread) -> None:
+        if thread.name == "pyrqlite groups":
+            callers.begin(b"finalizer", path="/other").result(SECONDS)
+        start(thread)
+
+    start = threading.Thread.start
+    first, waiting = callers.behind_one(b"a", b"b")
+    monkeypatch.setattr(threading.Thread, "start", collect_and_start)
+    first.answer()
+    assert [answered(callers.next()), answered(callers.next())] == [b"finalizer", b"a b"]
+    assert results(waiting) == [b"a", b"b"]
