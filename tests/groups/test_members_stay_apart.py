@@ -129,6 +129,26 @@ def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: S
 
 
 @blocking
+@pytest.mark.parametrize("keys", ["ON", "OFF"])
+@pytest.mark.parametrize("verb", ["INSERT", "INSERT OR ROLLBACK"])
+def test_nothing_of_a_commit_stays_if_one_of_its_writes_fails(
+    enforcing_site: Site, keys: str, verb: str
+) -> None:
+    site = enforcing_site
+    site.create("CREATE TABLE t (n UNIQUE, parent REFERENCES t (n)); INSERT INTO t VALUES (0, 0)")
+    connections = [site.connect(autocommit=False) for _ in range(2)]
+    for connection, values in zip(connections, [(1, 0, 2), (3, 4, 5)], strict=True):
+        connection.execute(f"PRAGMA foreign_keys = {keys}")
+        with connection.pipeline():
+            for n in values:
+                connection.execute(f"{verb} INTO t VALUES ({n}, 0)")
+    failed, other = together([each.commit for each in connections])
+    assert (type(failed), other) == (IntegrityError, None)
+    assert site.rows("SELECT n FROM t ORDER BY n") == [(0,), (3,), (4,), (5,)]
+    assert len(site.writes) == 1
+
+
+@blocking
 @pytest.mark.parametrize(
     "write", ["UPDATE t SET n = 7 WHERE id = 1", "INSERT INTO t (n) VALUES (7)"]
 )
