@@ -8,6 +8,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -23,7 +24,9 @@ from benchmarks.ratios import Ratio, times_faster
 from benchmarks.replica.picture import draw
 from benchmarks.replica.proxy import far_away
 from benchmarks.servers import rqlited
+from pyrqlite._database.changes import pages
 from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite._database.session import Session
 from pyrqlite.events import Call, listeners
 from pyrqlite.local_cluster import find_rqlited
 
@@ -33,17 +36,34 @@ Work = Callable[[], object]
 
 
 def round_trips(work: Work) -> int:
-    """Return for how many requests the work waits: its own, and polls that it has asked for."""
+    """Return for how many requests the work waits: its own, and those of polls that it has asked for."""
     calls: list[Call] = []
+    awaited: dict[object, Future[None]] = {}
+    polls = 0
+    ask, read_with_head = ReplicaFreshness.ask, pages.read_with_head
+
+    def note_wait(replica: ReplicaFreshness, time: int) -> Future[None]:
+        with replica._lock:  # the follower begins its round after this
+            awaited[replica] = ask(replica, time)
+            return awaited[replica]
+
+    def note_poll(session: Session, *arguments: Any) -> Any:
+        nonlocal polls
+        future = awaited.get(session.database.local)
+        polls += future is not None and not future.done()
+        return read_with_head(session, *arguments)
+
     listeners.append(calls.append)
-    ask = ReplicaFreshness.ask
     try:
-        with mock.patch.object(ReplicaFreshness, "ask", autospec=True, side_effect=ask) as asked:
+        with (
+            mock.patch.object(ReplicaFreshness, "ask", note_wait),
+            mock.patch.object(pages, "read_with_head", note_poll),
+        ):
             work()
     finally:
         listeners.remove(calls.append)
     sent = [each for call in calls for each in call.requests if each.target.startswith("/db/")]
-    return len(sent) + asked.call_count
+    return len(sent) + polls
 
 
 def seconds_of(work: Work) -> float:
@@ -90,7 +110,7 @@ def django_pages(
 
     first = str(next(iter(databases)))
     shop.create(first)
-    pages = {}
+    measured = {}
     print(f"{'ms (round trips)':40}{'page':>16}{'checkout':>16}{'page after it':>16}")
     for place, has_replica in databases:
         alias = str((place, has_replica))
@@ -104,11 +124,11 @@ def django_pages(
         counts = [[*map(round_trips, works)] for _ in range(min(rounds, 3))]
         for seconds, trips in zip(zip(*times, strict=True), zip(*counts, strict=True), strict=True):
             found.append((statistics.median(seconds), statistics.median_high(trips)))
-        pages[place, has_replica] = found[0]
+        measured[place, has_replica] = found[0]
         cells = (f"{seconds * 1000:.1f} ({trips})".rjust(16) for seconds, trips in found)
         title = f"leader {place}, {'replica' if has_replica else 'no replica'}"
         print(f"{title:40}", *cells, sep="")
-    return pages
+    return measured
 
 
 def fill(connection: Any, table: str) -> None:
@@ -162,22 +182,27 @@ def point_reads(url: str, file: Path, rounds: int) -> None:
     print(f"a point read is {ratio} times as fast as with psycopg")
 
 
-def order_entry(url: str, file: Path, rounds: int) -> None:
-    """Print the round trips of a transaction of 43 statements, and how fast it is with a replica."""
+def order_entry(url: str, plain_url: str, file: Path, rounds: int) -> None:
+    """Print the round trips of a transaction of 43 statements, and how fast it is with a replica.
+
+    The node at `plain_url` has no log.
+    """
     from benchmarks.postgres.clients import connect
 
-    workloads.load(connect(url, autocommit=True), "INTEGER")
     address = f"{url}/?replica={file}"
+    for each in (url, plain_url):
+        workloads.load(connect(each, autocommit=True), "INTEGER")
     reader = connect(address, autocommit=True)
     wait_for_replica(partial(reader.query, "SELECT price FROM product WHERE id = 1"))
     ours, theirs = (
-        partial(connect(each, autocommit=False).commit, workloads.order_entry, shop)
-        for shop, each in enumerate([address, url])
+        partial(connect(each, autocommit=False).commit, workloads.order_entry, 0)
+        for each in (address, plain_url)
     )
     ratio = in_turn(rounds, ours, theirs)
     trips = [statistics.median(round_trips(work) for _ in range(5)) for work in (ours, theirs)]
     assert workloads.is_consistent(reader, 0)
-    print(f"order entry is {ratio} times as fast, with {trips[0]} round trips for {trips[1]}")
+    print(f"order entry takes {trips[0]} requests with a replica, and {trips[1]} without")
+    print(f"order entry is {ratio} times as fast with a replica")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -198,9 +223,10 @@ def run(options: argparse.Namespace) -> None:
         url = stack.enter_context(rqlited(binary, folder / "node", foreign_keys=True)).url
         single_writes(url, 10 * options.rounds)  # first, since a replica logs all tables
         point_reads(url, folder / "items.db", 10 * options.rounds)
-        order_entry(url, folder / "orders.db", 10 * options.rounds)
+        with rqlited(binary, folder / "plain", foreign_keys=True) as plain:
+            order_entry(url, plain.url, folder / "orders.db", 10 * options.rounds)
         far = stack.enter_context(far_away(url, FAR_SECONDS))
         urls = {"on this machine": url, f"{FAR_SECONDS * 1000:.0f} ms away": far}
-        pages = django_pages(urls, folder, options.rounds)
+        measured = django_pages(urls, folder, options.rounds)
     if options.picture is not None:
-        draw(pages, options.picture)
+        draw(measured, options.picture)

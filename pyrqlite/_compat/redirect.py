@@ -26,6 +26,8 @@ from pyrqlite._compat.paths import (
     redirected_path,
     routes,
 )
+from pyrqlite._database.replica.wait import schema_if_cut_off
+from pyrqlite._sql.schema import of_user
 from pyrqlite.errors import InterfaceError, OperationalError, hides_locals
 from pyrqlite.options import split_password
 
@@ -123,7 +125,8 @@ def _check_data(path: str, connection: pyrqlite.Connection, cluster: str) -> Non
     from pyrqlite.admin._move.files import has_tables
     from pyrqlite.admin._move.preflight import existing_tables
 
-    if existing_tables(connection):
+    stored = connection.run(schema_if_cut_off(connection.session))
+    if (stored and of_user(stored.objects)) or existing_tables(connection):
         make_placeholder(path)
     elif _version_of(path) and has_tables(path):
         raise OperationalError(

@@ -125,15 +125,15 @@ class Database:
         self.schema_cache = SchemaCache()
         self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
         self.clock = Clock()
+        self.capabilities = Capabilities()
         self.local = None if options.local is None else FileFreshness(options.local)
         if self._replica_path is not None:
-            self.local = ReplicaFreshness(self._replica_path)
+            self.local = ReplicaFreshness(self._replica_path, self.capabilities)
         self.own_writes = None if options.is_embedded else OwnWrites()
         self.row_keys = KeyRanges()
         # The driver's tables that this process has made. The cached schema may be older.
         self.created_tables: set[str] = set()
         self.idempotency_keys = IdempotencyKeys()
-        self.capabilities = Capabilities()
         # Until when, by monotonic(), a name of the database counts as compared, and as recorded.
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
@@ -148,7 +148,8 @@ class Database:
             check_path(real_path)
             with self._lock:
                 if self._replica_path is None:
-                    self.local, self._replica_path = ReplicaFreshness(real_path), real_path
+                    self.local = ReplicaFreshness(real_path, self.capabilities)
+                    self._replica_path = real_path
 
     def _forget(self) -> None:
         """Forget all that was true of the last cluster: the name leads to another one."""

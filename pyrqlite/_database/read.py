@@ -9,6 +9,7 @@ from time import monotonic
 from pyrqlite._database import versions
 from pyrqlite._database.database import Database
 from pyrqlite._database.local.read import options_after, read_local, refresh_local
+from pyrqlite._database.replica.wait import result_if_cut_off
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome, Session, send_query, send_statements
 from pyrqlite._database.shared_reads import MOST_ALONE, SharedRead
@@ -59,6 +60,10 @@ def _read_not_older(
     reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
 ) -> Flow[Outcome]:
     """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
+    if session.database.local is not None and (snapshot is None or not snapshot.items):
+        stored = yield from result_if_cut_off(session, query.statement.text, options)
+        if stored is not None:
+            return decode(stored)
     if options.at_least is None:
         return (yield from reader(session, query, options, snapshot))
     if snapshot is None or not snapshot.items:

@@ -306,6 +306,7 @@ def checked_notes(
         notes.append(FORGET_ROW_KEYS)
     if database.local is not None:
         notes.append(versions.is_latest(now))
+        database.local.expect(writes)
     return notes
 
 

@@ -17,7 +17,7 @@ import pytest
 import tenacity
 
 import pyrqlite
-from pyrqlite._database.replica import download, lock_file, wait
+from pyrqlite._database.replica import download, follower, lock_file, wait
 from pyrqlite._database.replica.file import Copy
 from pyrqlite._transport.io import Request
 from rqlite_embedded import EmbeddedServer, Options
@@ -67,6 +67,7 @@ def test_another_file_is_refused(any_site: Site, make: Callable[[Path], object])
     assert any_site.path.read_bytes() == content
 
 
+@pytest.mark.slow
 def test_a_file_that_takes_its_place_is_left_alone(
     any_site: Site, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -81,6 +82,7 @@ def test_a_file_that_takes_its_place_is_left_alone(
     assert any_site.path.read_bytes() == content
 
 
+@pytest.mark.slow
 def test_the_replica_of_another_cluster_is_refused(any_site: Site, tmp_path: Path) -> None:
     first, _ = any_site.warm()
     with EmbeddedServer(None) as other, Site(other.url, tmp_path) as site:
@@ -101,6 +103,7 @@ def spoil(path: Path, start: int) -> None:
     [Path.unlink, lambda path: spoil(path, 100), lambda path: os.truncate(path, 5000)],
     ids=["deleted", "overwritten", "cut"],
 )
+@pytest.mark.slow
 def test_a_damaged_file_is_downloaded_again(any_site: Site, hurt: Callable[[Path], None]) -> None:
     any_site.warm()
     any_site.stop()
@@ -114,6 +117,7 @@ def test_a_damaged_file_is_downloaded_again(any_site: Site, hurt: Callable[[Path
     any_site.assert_same(connection)
 
 
+@pytest.mark.slow
 def test_damage_that_only_a_read_finds(any_site: Site, caplog: pytest.LogCaptureFixture) -> None:
     connection, sent = any_site.warm()
     with closing(apsw.Connection(str(any_site.path), apsw.SQLITE_OPEN_READONLY)) as file:
@@ -129,13 +133,17 @@ def test_damage_that_only_a_read_finds(any_site: Site, caplog: pytest.LogCapture
     assert "damaged" in warning
 
 
-def test_files_that_are_deleted_while_in_use(any_site: Site) -> None:
+@pytest.mark.slow
+def test_files_that_are_deleted_while_in_use(
+    any_site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
     connection, _ = any_site.warm()
     for n, pattern in enumerate(["*", "*-wal"], 1):
         for path in any_site.path.parent.glob(pattern):
             path.unlink()
         connection.execute("UPDATE t SET n = ?", (n,))
         assert query(connection, ROWS) == from_file(connection) == [(1, n)]
+        assert len(warnings_in(caplog)) == n
 
 
 @pytest.mark.parametrize("when", ["download", "poll"])
@@ -151,6 +159,8 @@ def test_a_full_disk(
         with download._as_local():
             raise OSError(errno.ENOSPC, "the disk is full")
 
+    # Between two attempts it only needs a download, which is no news.
+    monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 0.05)
     connection = any_site.warm()[0] if when == "poll" else any_site.connect()
     with monkeypatch.context() as patch:
         patch.setattr(*((Copy, "apply") if when == "poll" else (download._Sink, "write")), fail)
@@ -163,6 +173,7 @@ def test_a_full_disk(
     assert "disk is full" in warning
 
 
+@pytest.mark.slow
 def test_no_read_waits_for_a_process_that_hangs(
     any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -203,10 +214,13 @@ def test_the_level_none_needs_no_node(tmp_path: Path, options: dict[str, Any]) -
         started = site.connect(level="none", retry=NO_RETRY, **options)
         assert query(started, ROWS) == query(started, "SELECT * FROM t WHERE id = 1") == [(1, 0)]
         started.commit()
+        assert query(started, "PRAGMA foreign_keys") == [(0,)]
+        assert started.session.database.capabilities.sqlite_version
         with pytest.raises(pyrqlite.OperationalError):
             query(site.connect(retry=NO_RETRY, **options), ROWS)
 
 
+@pytest.mark.slow
 def test_what_was_read_without_a_node_is_validated(any_site: Site) -> None:
     def refuse(_: Request) -> None:
         raise pyrqlite.UnreachableError("no node answers")

@@ -8,21 +8,23 @@ from pathlib import Path
 
 import pytest
 
-from rqlite_embedded import EmbeddedServer
+from rqlite_embedded import EmbeddedServer, Options
 
 ROOT = Path(__file__).parents[2]
 PROGRAM = """
-import sys
+import asyncio, sys
 from pathlib import Path
 import django, sqlalchemy
 from django.conf import settings
+from sqlalchemy.ext.asyncio import create_async_engine
 from pyrqlite._database.local import node_file
 from pyrqlite._database.replica import wait
 from pyrqlite.events import listeners
 from tests.support.rqlited import wait_until
 
 _, url, path, task = sys.argv
-wait.WAIT_SECONDS = node_file._MOST_SECONDS = 60
+node_file._MOST_SECONDS = node_file._MOST_SECONDS_IN_LOOP = 60
+wait.WAIT_SECONDS = 60 if task == "create" else wait.WAIT_SECONDS
 options = {"replica": Path(path), "level": "none"}
 settings.configure(DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}})
 django.setup()
@@ -37,19 +39,49 @@ def sends_nothing():
 if task == "create":
     shop.create("default")
 wait_until(sends_nothing, what="the replica answers the page")
-engine = sqlalchemy.create_engine(f"{url.replace('http', 'rqlite')}/?level=none&replica={path}")
+COUNT = "SELECT count(*) FROM shop_line"
+address = f"{url.replace('http', 'rqlite')}/?level=none&replica={path}"
+engine = sqlalchemy.create_engine(address)
+
+@sqlalchemy.event.listens_for(engine, "connect")
+def configure(connection, _):
+    connection.execute("PRAGMA journal_mode = WAL")
+    connection.execute("PRAGMA foreign_keys = ON")
+
 with engine.begin() as connection:
-    print(connection.exec_driver_sql("SELECT count(*) FROM shop_line").scalar())
+    print(connection.exec_driver_sql(COUNT).scalar())
+
+async def read():
+    engine = create_async_engine(address.replace("rqlite", "rqlite+aiopyrqlite", 1), pool_pre_ping=True)
+    for _ in range(2):
+        async with engine.begin() as connection:
+            count = (await connection.exec_driver_sql(COUNT)).scalar()
+    await engine.dispose()
+    return count
+
+print(asyncio.run(read()))
+"""
+OLD_PROGRAM = """
+import sqlite3
+connection = sqlite3.connect("old.db")
+connection.execute("PRAGMA foreign_keys = ON")
+print(*connection.execute("SELECT count(*) FROM shop_line").fetchone())
 """
 
 
 @pytest.mark.slow
 def test_a_page_needs_no_node(tmp_path: Path) -> None:
-    def run(task: str) -> bytes:
-        command = [sys.executable, "-c", PROGRAM, url, str(tmp_path / "app.db"), task]
-        return subprocess.check_output(command, cwd=ROOT, timeout=120)
+    path, script = tmp_path / "app.db", tmp_path / "old.py"
+    script.write_text(OLD_PROGRAM)
 
-    with EmbeddedServer(None) as server:
+    def run(*arguments: str | Path) -> list[bytes]:
+        return subprocess.check_output([sys.executable, *arguments], cwd=ROOT, timeout=120).split()
+
+    with EmbeddedServer(None, Options(fk=True)) as server:
         url = server.url
-        assert run("create") == b"3\n"
-    assert run("read") == b"3\n"
+        assert run("-c", PROGRAM, url, path, "create") == [b"3", b"3"]
+    assert run("-c", PROGRAM, url, path, "read") == [b"3", b"3"]
+    redirect = f"old.db={url}/?level=none&replica={path}"
+    assert run("-m", "pyrqlite", "run", "--database", redirect, "--", sys.executable, script) == [
+        b"3"
+    ]

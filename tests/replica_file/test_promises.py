@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import threading
+from math import inf
 from pathlib import Path
+from typing import Any
 
 import pytest
 from sqlalchemy import create_engine, text
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite._database.local import file_freshness
-from pyrqlite._database.replica import follower
+from pyrqlite._database.changes.pages import LogReader
+from pyrqlite._database.replica import follower, freshness
 from pyrqlite._database.replica.file import Copy
-from tests.replica_file.sites import ROWS, Site, from_file, replica_of
+from tests.replica_file.sites import ROWS, Site, downloads, from_file, replica_of
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
 from tests.support.worlds import ASYNCIO
@@ -23,9 +26,7 @@ from tests.transactions.clients import counting, query
 
 def test_reads_send_nothing_and_one_poll_follows_an_own_write(site: Site) -> None:
     connection, sent = site.warm()
-    connection.execute("UPDATE t SET n = 1")
-    assert query(connection, ROWS) == [(1, 1)]
-    for n in (2, 3):
+    for n in (1, 2, 3):
         connection.execute("UPDATE t SET n = ?", (n,))
         sent.requests.clear()
         for _ in range(10):
@@ -34,12 +35,14 @@ def test_reads_send_nothing_and_one_poll_follows_an_own_write(site: Site) -> Non
         assert sent.paths == ["/db/query"]
 
 
+@pytest.mark.slow
 def test_the_first_read_gets_a_small_database(site: Site) -> None:
     connection = site.connect()
     assert query(connection, ROWS) == [(1, 0)]
     assert replica_of(connection).reader.answers == 1
 
 
+@pytest.mark.slow
 def test_a_write_of_unknown_time_is_seen(site: Site) -> None:
     connection, _ = site.warm()
     connection.execute("UPDATE t SET n = 1", queue=True, wait=True)
@@ -54,16 +57,33 @@ def test_time_does_not_go_back_after_a_read_at_the_leader(site: Site) -> None:
     assert query(connection, ROWS) == [(1, 1)]
 
 
+@pytest.mark.parametrize("autocommit", [True, False])
 def test_a_file_that_is_a_second_old_does_not_answer(
-    any_site: Site, monkeypatch: pytest.MonkeyPatch
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, autocommit: bool
 ) -> None:
-    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 0.0)
-    connection = any_site.connect()
-    query(connection, ROWS)
+    any_site.warm()
+    connection = any_site.connect(autocommit=autocommit)
+    for _ in range(3):  # a query that the file knows takes a shorter way
+        assert query(connection, ROWS) == [(1, 0)]
+        connection.commit()
     any_site.writer.execute("UPDATE t SET n = 1")
+    monkeypatch.setattr(freshness, "monotonic", lambda: inf)
     assert query(connection, ROWS) == [(1, 1)]
 
 
+@pytest.mark.slow
+def test_a_transaction_sees_earlier_own_writes(any_site: Site) -> None:
+    writer, _ = any_site.warm()
+    connection = any_site.connect(autocommit=False)
+    for n in range(4):
+        writer.execute("UPDATE t SET n = ?", (n,), queue=n == 3, wait=n == 3)
+        before = replica_of(connection).reader.answers
+        assert query(connection, ROWS) == [(1, n)]
+        assert replica_of(connection).reader.answers > before
+        connection.commit()
+
+
+@pytest.mark.slow
 def test_polls_run_in_the_background(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(follower, "POLL_SECONDS", 0.01)
     connection, sent = any_site.warm()
@@ -86,6 +106,7 @@ def test_a_transaction_on_old_rows_conflicts(site: Site) -> None:
     assert query(site.writer, ROWS) == [(1, 10)]
 
 
+@pytest.mark.slow
 def test_the_server_answers_for_its_own_tables(site: Site) -> None:
     site.writer.execute("CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT)")
     connection, _ = site.warm()
@@ -96,6 +117,7 @@ def test_the_server_answers_for_its_own_tables(site: Site) -> None:
         assert query(connection, sql) == query(site.writer, sql)
 
 
+@pytest.mark.slow
 def test_a_watch_follows(any_site: Site) -> None:
     connection, _ = any_site.warm()
     watch = connection.watch(ROWS)
@@ -123,6 +145,7 @@ def test_an_event_loop_neither_downloads_nor_applies(
     assert (sent.paths, threads) == ([], {"pyrqlite file"})
 
 
+@pytest.mark.slow
 def test_sqlalchemy(any_site: Site) -> None:
     engine = create_engine(f"{any_site.url.replace('http', 'rqlite')}/?replica={any_site.path}")
     with engine.connect() as connection:
@@ -133,6 +156,7 @@ def test_sqlalchemy(any_site: Site) -> None:
     engine.dispose()
 
 
+@pytest.mark.slow
 def test_a_redirected_file(any_site: Site, tmp_path: Path) -> None:
     import sqlite3
 
@@ -147,6 +171,7 @@ def test_a_redirected_file(any_site: Site, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("target", [":memory:named", "file:{}/server.db"])
+@pytest.mark.slow
 def test_a_server_in_this_process(target: str, tmp_path: Path) -> None:
     first = pyrqlite.connect(target.format(tmp_path), autocommit=True)
     first.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
@@ -169,6 +194,7 @@ def test_the_last_poll_of_another_process_is_enough(site: Site) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.slow
 def test_a_forked_process_shares_the_file(any_site: Site) -> None:
     connection, sent = any_site.warm()
     if not (child := os.fork()):
@@ -183,6 +209,63 @@ def test_a_forked_process_shares_the_file(any_site: Site) -> None:
     assert sent.paths == []
 
 
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.slow
+def test_eight_processes_share_one_download_and_one_poll(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    context = multiprocessing.get_context("fork")
+    barrier, written = context.Barrier(9, timeout=60), context.Value("q")
+    copies, polls = context.Value("i"), context.Value("i")
+
+    def count(owner: object, name: str, counter: Any) -> None:
+        def counted(*arguments: Any) -> Any:
+            with counter.get_lock():
+                counter.value += 1
+            return function(*arguments)
+
+        function = getattr(owner, name)
+        monkeypatch.setattr(owner, name, counted)
+
+    def work() -> None:
+        barrier.wait()  # the server of the parent must be idle during each fork
+        from_file(connection)
+        barrier.wait()
+        barrier.wait()
+        reader = replica_of(connection).reader
+        before = reader.answers
+        assert connection.execute(ROWS, at_least=written.value).fetchall() == [(1, 1)]
+        assert reader.answers == before + 1
+
+    count(follower, "download", copies)
+    count(LogReader, "read_page", polls)
+    connection = any_site.connect()
+    workers = [context.Process(target=work, daemon=True) for _ in range(8)]
+    for each in workers:
+        each.start()
+    barrier.wait()
+    barrier.wait()
+    any_site.writer.execute("UPDATE t SET n = 1")
+    written.value, polls.value = any_site.writer.last_write(), 0
+    barrier.wait()
+    for each in workers:
+        each.join()
+    assert [each.exitcode for each in workers] == [0] * 8
+    assert (copies.value, polls.value) == (1, 1)
+
+
+@pytest.mark.slow
+def test_a_later_start_continues_the_file(any_site: Site) -> None:
+    any_site.warm()
+    any_site.stop()
+    any_site.without_driver("UPDATE t SET n = 1")
+    connection = any_site.connect()
+    sent = counting(connection)
+    assert query(connection, ROWS) == [(1, 1)]
+    assert (replica_of(connection).reader.answers > 0, downloads(sent)) == (True, 0)
+
+
+@pytest.mark.slow
 def test_a_new_database(server: RunningServer, tmp_path: Path) -> None:
     connection = pyrqlite.connect(server.url, autocommit=True, replica=tmp_path / "app.db")
     assert query(connection, "SELECT 1") == [(1,)]

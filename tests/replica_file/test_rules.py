@@ -38,6 +38,7 @@ from tests.transactions.clients import counting, query
     ],
     ids=["column", "table", "vacuum", "reset", "trimmed"],
 )
+@pytest.mark.slow
 def test_what_the_log_cannot_tell_means_a_download(site: Site, statements: list[str]) -> None:
     site.writer.executescript("CREATE TABLE loose (n); INSERT INTO loose VALUES (1), (2), (3)")
     connection, sent = site.warm()
@@ -46,6 +47,7 @@ def test_what_the_log_cannot_tell_means_a_download(site: Site, statements: list[
     assert downloads(sent) == 1
 
 
+@pytest.mark.slow
 def test_a_restore_with_another_page_size(site: Site, tmp_path: Path) -> None:
     connection, _ = site.warm()
     with closing(sqlite3.connect(tmp_path / "backup.db")) as backup:
@@ -71,6 +73,7 @@ def test_tables_without_intact_triggers_are_left_to_the_server(site: Site) -> No
     assert query(connection, "SELECT count(*) FROM words_content") == [(1,)]
 
 
+@pytest.mark.slow
 def test_the_first_poll_confirms_the_schema_of_a_download(site: Site) -> None:
     def migrate(request: Request) -> None:
         if request.path == "/db/backup" and downloads(sent) == 1:
@@ -158,6 +161,7 @@ def test_pages_are_committed_together(site: Site, monkeypatch: pytest.MonkeyPatc
     assert not downloads(sent)
 
 
+@pytest.mark.slow
 def test_a_large_backlog_means_a_download(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     any_site.writer.executemany("INSERT INTO t VALUES (?, 0)", [(n,) for n in range(2, 200)])
     connection, sent = any_site.warm()
@@ -167,6 +171,7 @@ def test_a_large_backlog_means_a_download(any_site: Site, monkeypatch: pytest.Mo
     assert downloads(sent) == 1
 
 
+@pytest.mark.slow
 def test_a_poll_without_changes_writes_nothing(any_site: Site) -> None:
     connection, _ = any_site.warm()
     before = replica_of(connection).reader.version()
@@ -174,6 +179,7 @@ def test_a_poll_without_changes_writes_nothing(any_site: Site) -> None:
     assert replica_of(connection).reader.version() == before
 
 
+@pytest.mark.slow
 def test_the_server_answers_during_a_download(site: Site) -> None:
     connection, sent = site.warm()
     has_begun, may_end = threading.Event(), threading.Event()
@@ -196,6 +202,7 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
     assert not downloads(other_sent)
 
 
+@pytest.mark.slow
 def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 0.001)
     monkeypatch.setattr(follower, "_QUIET_SECONDS", 1e6)
@@ -216,6 +223,7 @@ def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.Monke
     assert downloads(sent) == 2
 
 
+@pytest.mark.slow
 def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     connection = any_site.connect(level="none")
     sent = counting(connection)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Any, NamedTuple
 
@@ -92,6 +92,10 @@ class LogReader:
         self.tables = tables
         self._changed_at: dict[str, float] = {}
 
+    def expect(self, names: Iterable[str]) -> None:
+        """Have the next pages ask for the rows of these tables, which have changed or are about to."""
+        self._changed_at.update(dict.fromkeys(names, monotonic()))
+
     def read_page(self, session: Session, position: Position, level: str = "weak") -> Flow[Page]:
         """Return the changes after a position: at most PAGE_ROWS, and about PAGE_BYTES.
 
@@ -109,7 +113,7 @@ class LogReader:
             ]
             head, results = yield from read_with_head(session, position, stop, queries, level)
             changed = self.tables.keys() & head.changed
-            self._changed_at.update(dict.fromkeys(changed, monotonic()))
+            self.expect(changed)
             if not changed.issubset(asked) or packed != packing_for(session, packing):
                 continue
             try:

@@ -9,6 +9,7 @@ from typing import Any
 from pyrqlite._database.local import node_file
 from pyrqlite._database.local.node_file import NodeFile
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.regions import Region
 
 # For so long the file may lack what other clients have written.
 CLOCK_SECONDS = 1.0
@@ -106,6 +107,9 @@ class FileFreshness:
                 self.database, self._asked_in = database, state
                 self._valid_until = asked_at + CLOCK_SECONDS
             self._retry_at = 0.0
+
+    def expect(self, writes: frozenset[Region]) -> None:
+        """Record the regions of a write that this process is about to send. Only a replica has a use for them."""
 
     def record_write(self, *, knows_time: bool) -> None:
         """Record that this process has written something. The other users of the file never know at what time."""

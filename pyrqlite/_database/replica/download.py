@@ -11,8 +11,10 @@ from pyrqlite._cluster.send import send_request
 from pyrqlite._database.changes.track import track
 from pyrqlite._database.replica.file import Copy
 from pyrqlite._database.replica.lock_file import open_private
+from pyrqlite._database.replica.stored import SERVER_QUERIES, answers_of
 from pyrqlite._database.schema import renewed_schema
-from pyrqlite._database.session import Session
+from pyrqlite._database.session import Session, send_statements
+from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._transport.io import Flow, LocalFailure, Request, RequestKind
 
 SUFFIX = "-pyrqlite-download"
@@ -75,8 +77,11 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Co
     schema = yield from renewed_schema(session)
     if not session.database.schema_cache.tracked_names.has_all:
         schema = yield from track(session)
+    texts, timeout = [*SERVER_QUERIES.values()], session.options.timeout
+    answer = yield from send_statements(session, QUERY, texts, timeout, RequestKind.READ)
+    answers = answers_of(answer.results)
     with open(open_private(path, os.O_EXCL), "r+b") as file:
-        request = _BACKUP._replace(timeout=session.options.timeout, download=_Sink(file))
+        request = _BACKUP._replace(timeout=timeout, download=_Sink(file))
         yield from send_request(session.cluster, request)
         file.seek(_WRITE_VERSION)
         is_own_file = file.read(1) == b"\x02"
@@ -84,7 +89,7 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Co
     try:
         # An old server knows no such format. It sends its own file, which may be older than the schema.
         version = copy.connection.pragma("schema_version") if is_own_file else schema.version
-        is_prepared = copy.prepare(version, schema.enforces_foreign_keys, addresses)
+        is_prepared = copy.prepare(version, schema.enforces_foreign_keys, addresses, answers)
     finally:
         if not is_prepared:
             copy.connection.close()

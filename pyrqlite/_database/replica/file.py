@@ -27,6 +27,7 @@ from pyrqlite._database.changes.triggers import LoggedTable, logged_tables
 from pyrqlite._database.replica.lock_file import make_private, open_private
 from pyrqlite._database.replica.paths import APPLICATION_ID, is_free
 from pyrqlite._database.replica.reader import POSITION
+from pyrqlite._database.replica.stored import Answers
 from pyrqlite._forks import before_fork, with_lock
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.regions import ANYTHING
@@ -63,6 +64,7 @@ class Origin(NamedTuple):
     rows: int
     addresses: Sequence[str]  # of the cluster
     schema_texts: Sequence[str]  # what the leader would have answered to SCHEMA_QUERIES
+    answers: Answers
     tables: Mapping[str, LoggedTable]  # all that the copy has, by their folded names
 
 
@@ -89,13 +91,13 @@ class Copy:
 
     def origin(self) -> Origin:
         """Return what was stored about the download."""
-        download, rows, addresses, texts, tables = json.loads(
-            self.connection.execute(f"SELECT * FROM {_ORIGIN}").get
-        )
+        *fields, tables = json.loads(self.connection.execute(f"SELECT * FROM {_ORIGIN}").get)
         logged = {name: LoggedTable(own[0], *map(tuple, own[1:])) for name, own in tables.items()}
-        return Origin(download, rows, addresses, texts, logged)
+        return Origin._make([*fields, logged])
 
-    def prepare(self, version: int, enforces_keys: bool, addresses: Collection[str]) -> bool:
+    def prepare(
+        self, version: int, enforces_keys: bool, addresses: Collection[str], answers: Answers
+    ) -> bool:
         """Make a replica of a download, whose schema has this version at the leader. False if it has no log."""
         connection = self.connection
         # After a crash the file is not used.
@@ -112,7 +114,7 @@ class Copy:
         self._drop_all_but({VERSIONS, *(each.name for each in tables.values())})
         counts = (f"SELECT count(*) FROM {quote_name(each.name)}" for each in tables.values())
         rows = sum(connection.execute(count).get for count in counts)
-        origin = Origin(secrets.randbits(63), rows, sorted(addresses), texts, tables)
+        origin = Origin(secrets.randbits(63), rows, sorted(addresses), texts, answers, tables)
         connection.execute(
             f"DELETE FROM {VERSIONS} WHERE name NOT IN ('{ANYTHING}', '{versions.DATABASE}');"
             f"CREATE TABLE {POSITION} ({_POSITION_COLUMNS}, download);"

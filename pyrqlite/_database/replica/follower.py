@@ -26,9 +26,11 @@ from pyrqlite._database.changes.pages import LogReader, NewSchemaError
 from pyrqlite._database.local.read import leader_clock
 from pyrqlite._database.replica.download import download, temporary_path
 from pyrqlite._database.replica.file import Copy, CopyState, Origin, OtherFileError, ReplicaFile
-from pyrqlite._database.replica.freshness import ReplicaFreshness, StoredDatabase
+from pyrqlite._database.replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
 from pyrqlite._database.replica.lock_file import LockFile, Progress
+from pyrqlite._database.replica.stored import StoredDatabase
 from pyrqlite._database.session import Session
+from pyrqlite._plan.regions import Region
 from pyrqlite._transport.io import Flow, LocalFailure, Sleep, TransportError
 from pyrqlite.errors import (
     AccessDeniedError,
@@ -122,7 +124,9 @@ class Follower:
         if not (found and self._origin) or self._addresses().isdisjoint(self._origin.addresses):
             replica.stored = None
         elif replica.stored is None:
-            replica.stored = StoredDatabase(found.database, self._origin.schema_texts)
+            origin = self._origin
+            replica.stored = StoredDatabase(found.database, origin.schema_texts, origin.answers)
+        replica.has_looked = True
         return found
 
     def _on_other_file(self) -> None:
@@ -191,6 +195,9 @@ class Follower:
         if self._reader is None or self._reader[0] != found.download:
             self._reader = found.download, LogReader(copy.origin().tables)
         reader, position = self._reader[1], found.position
+        write_sets = self._replica.write_sets
+        if written := {each for _ in range(len(write_sets)) for each in write_sets.popleft()}:
+            reader.expect(name for name in reader.tables if Region.whole_table(name) in written)
         while True:
             asked_at = monotonic()
             try:
@@ -240,7 +247,7 @@ class Follower:
     def _wait_for_download(self) -> float:
         self._database = 0  # so each round shows whether the leader answers
         what = "is damaged" if self._replica.reader.is_damaged else "is missing or out of date"
-        self._replica.report(f"needs a download: it {what}")
+        self._replica.report(f"{NEEDS_DOWNLOAD}: it {what}")
         return RETRY_SECONDS
 
     def _publish(self, progress: Progress, found: CopyState, state: tuple[int, int]) -> float:

@@ -3,40 +3,30 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
+from collections import deque
 from concurrent.futures import Future
-from dataclasses import dataclass
 from time import monotonic
 
 from pyrqlite._database.local import node_file
 from pyrqlite._database.local.file_freshness import FileFreshness
 from pyrqlite._database.replica.reader import ReplicaReader
-from pyrqlite._forks import cached_property, with_lock
+from pyrqlite._database.replica.stored import StoredDatabase
+from pyrqlite._forks import with_lock
 from pyrqlite._logs import logger
-from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.schema_queries import schema_from_rows
+from pyrqlite._plan.regions import Region
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite.errors import Error, InterfaceError
 
-
-@dataclass
-class StoredDatabase:
-    """What a replica has to tell about its database if no node does."""
-
-    number: int
-    schema_texts: Sequence[str]  # the leader's answers to SCHEMA_QUERIES
-
-    @cached_property
-    def schema(self) -> Schema:
-        """The schema of the cluster, also of the tables that the replica lacks."""
-        return schema_from_rows(self.schema_texts)
+# Problems that follow from others, which tell more.
+IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
 
 
 class ReplicaFreshness(FileFreshness):
     """How fresh a replica is. Readers never write to it: they ask the follower, and wait for its round."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, capabilities: Capabilities) -> None:
         """`path` is a real path, which `check_path` has accepted."""
-        self.path = path
+        self.path, self._capabilities = path, capabilities
         super().__init__(path)
         # The clock of the file at the follower's last look, and the latest one that a reader has asked for.
         self.time = self.wanted_time = 0
@@ -46,6 +36,10 @@ class ReplicaFreshness(FileFreshness):
         self.error: Error | None = None
         # None unless the file is a replica of this cluster.
         self.stored: StoredDatabase | None = None
+        # The follower has looked for that.
+        self.has_looked = False
+        # The latest own writes. The next poll asks for the rows of their tables at once.
+        self.write_sets: deque[frozenset[Region]] = deque(maxlen=100)
         self._warned: set[str] = set()
         self._forget_follower()
         with_lock(self, ReplicaFreshness._forget_follower)
@@ -92,6 +86,10 @@ class ReplicaFreshness(FileFreshness):
         """Return whether the file may be too old for a read that has to see this time."""
         return not self.knows_clock() or self.time < time or self.problem is not None
 
+    def expect(self, writes: frozenset[Region]) -> None:
+        """Record the regions of a write that this process is about to send."""
+        self.write_sets.append(writes)
+
     def ask(self, time: int) -> Future[None]:
         """Ask for a file whose clock has reached this time. The future is done when the follower has tried."""
         with self._lock:
@@ -106,12 +104,16 @@ class ReplicaFreshness(FileFreshness):
         """Let no reader wait until the follower reports, unless it has done that."""
         with self._lock:
             if not awaited.done() and self.problem is None:
-                self.problem = "is not up to date yet"
+                self.problem = IS_LATE
                 self._set_cut_off(True)
 
     def _set_cut_off(self, is_cut_off: bool) -> None:
         if is_cut_off and self.stored is not None:
             self.database = self.stored.number
+            if self._capabilities.sqlite_version is None and (
+                result := self.stored.result_of(CAPABILITIES_QUERY)
+            ):
+                self._capabilities.record_result(result)
         self.is_cut_off = is_cut_off and self.stored is not None
 
     def begin_round(self) -> int | None:
@@ -145,7 +147,7 @@ class ReplicaFreshness(FileFreshness):
             if problem is None:
                 return
             kind = problem.partition(":")[0]  # the details differ from one attempt to the next
-            if kind in self._warned:
+            if kind in self._warned or (self._warned and kind in (IS_LATE, NEEDS_DOWNLOAD)):
                 return
             self._warned.add(kind)
         others = ", but at the level none they take it as it is" if self.is_cut_off else ""

@@ -111,4 +111,5 @@ class LockFile:
 
 def _epoch() -> float:
     """Return when monotonic() began, in seconds since 1970."""
-    return time.time() - time.monotonic()
+    # The thread may be stopped between the two clocks.
+    return max(time.time() - time.monotonic() for _ in range(3))
