@@ -145,21 +145,6 @@ def read_all(connection: Any, placeholder: str) -> None:
         assert connection.execute(sql, (key,)).fetchone()[0] == key
 
 
-def single_writes(url: str, rounds: int) -> None:
-    """Print what the log costs an INSERT."""
-
-    def insert(table: str) -> None:
-        for _ in range(20):
-            connection.execute(f"INSERT INTO {table} (name, price) VALUES (?, ?)", ("new", 1.5))
-
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        fill(connection, "plain")
-        fill(connection, "logged")
-        connection.admin.track("logged")
-        ratio = in_turn(rounds, partial(insert, "plain"), partial(insert, "logged"))
-    print(f"a single write with the log takes {ratio} times as long")
-
-
 def point_reads(url: str, file: Path, rounds: int) -> None:
     """Print how fast the replica reads a row, against psycopg on PostgreSQL."""
     import psycopg
@@ -221,7 +206,6 @@ def run(options: argparse.Namespace) -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         url = stack.enter_context(rqlited(binary, folder / "node", foreign_keys=True)).url
-        single_writes(url, 10 * options.rounds)  # first, since a replica logs all tables
         point_reads(url, folder / "items.db", 10 * options.rounds)
         with rqlited(binary, folder / "plain", foreign_keys=True) as plain:
             order_entry(url, plain.url, folder / "orders.db", 10 * options.rounds)

@@ -1,0 +1,70 @@
+"""What the change log costs a write: the same table in turn tracked and untracked."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pyrqlite
+from benchmarks.ratios import times_faster
+from pyrqlite.local_cluster import find_rqlited
+from tests.support.rqlited import NodeOptions, running_node
+
+INSERT = "INSERT INTO item VALUES (?1, 'item ' || ?1, 0)"
+UPDATE = "UPDATE item SET stock = stock + 1"
+FEW, MANY = range(1, 41), range(100, 5100)
+WRITES: dict[str, Callable[[pyrqlite.Connection], object]] = {
+    "one INSERT": lambda connection: [connection.execute(INSERT, [key]) for key in FEW],
+    "one UPDATE": lambda connection: [
+        connection.execute(f"{UPDATE} WHERE id = ?", [key]) for key in FEW
+    ],
+    "executemany of 5,000 rows": lambda connection: connection.executemany(INSERT, zip(MANY)),
+    "an UPDATE of 5,000 rows": lambda connection: connection.execute(UPDATE),
+}
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process. Only Linux tells it exactly enough; elsewhere this is 0."""
+    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options of this benchmark."""
+    parser.add_argument("--rounds", type=int, default=30, help="more are surer (default 30)")
+
+
+def run(options: argparse.Namespace) -> None:
+    """Measure and print."""
+    binary = find_rqlited()
+    if binary is None:
+        sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
+    # By the write and by whether it is logged: the seconds that it took, and those of the server's CPU.
+    samples: dict[tuple[str, bool], list[tuple[float, float]]] = {}
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        running_node(binary, Path(folder), NodeOptions(raft_timeout="1s")) as node,
+        closing(pyrqlite.connect(node.url, autocommit=True)) as connection,
+    ):
+        connection.execute("CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT UNIQUE, stock)")
+        for number in range(options.rounds):
+            # A second table would not do: while any is tracked, each write has two more statements.
+            for is_logged in (False, True) if number % 2 else (True, False):
+                (connection.admin.track if is_logged else connection.admin.untrack)()
+                connection.execute("DELETE FROM item")
+                connection.execute(INSERT, [0])
+                for name, write in WRITES.items():
+                    cpu, began = cpu_seconds(node.pid), time.perf_counter()
+                    write(connection)
+                    sample = time.perf_counter() - began, cpu_seconds(node.pid) - cpu
+                    samples.setdefault((name, is_logged), []).append(sample)
+    print(f"{'times as much with the log':30}{'time':22}CPU time of the server")
+    for name in WRITES:
+        plain, logged = (zip(*samples[name, each], strict=True) for each in (False, True))
+        ratios = [times_faster(*pair) for pair in zip(plain, logged, strict=True) if all(pair[0])]
+        print(f"{name:30}", *(f"{each!s:22}" for each in ratios), sep="")
