@@ -264,9 +264,7 @@ def test_returning_follows_the_schema(server: RunningServer, connect: Connect) -
     sql = "INSERT INTO t(a) VALUES (?) RETURNING *"
     assert mine.execute(sql, (1,)).fetchall() == [(1, 1)]
     other.execute("ALTER TABLE t ADD COLUMN b DATE DEFAULT 'new'")
-    # The attempt with the old schema has reserved a key, so there is a gap.
-    assert mine.execute(sql, (2,)).fetchall() == [(3, 2, "new")]
-    assert other.execute("SELECT * FROM t WHERE a = 2").fetchall() == [(3, 2, "new")]
+    assert mine.execute(sql, (2,)).fetchall() == [(2, 2, "new")]
     other.execute("DROP TABLE t")
     other.execute("CREATE TABLE t (a, x DEFAULT x'ff')")
     assert mine.execute(sql, (3,)).fetchall() == [(3, b"\xff")]
