@@ -7,6 +7,7 @@ JSON is written and read by orjson if it is installed, otherwise by the standard
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
@@ -24,6 +25,8 @@ except ImportError:
 Rows = list[tuple[Any, ...]]
 Item = str | list[Any]
 
+_BLOB_LITERAL = re.compile(r"x'(?:[0-9a-f]{2})*'")
+
 
 def item(text: str, values: Sequence[Value] = ()) -> Item:
     """Return a statement and its values as a part of a request's body."""
@@ -36,6 +39,15 @@ def item(text: str, values: Sequence[Value] = ()) -> Item:
                 *[_blob_literal(each) if type(each) is bytes else each for each in values],
             ]
     return [text, *values]
+
+
+def parts_of(statement: Item) -> tuple[str, list[Value]]:
+    """Return the text and the values that the server finds in an `item`."""
+    text, *values = [statement] if isinstance(statement, str) else statement
+    return text, [
+        bytes.fromhex(each[2:-1]) if type(each) is str and _BLOB_LITERAL.fullmatch(each) else each
+        for each in values
+    ]
 
 
 def _blob_literal(value: bytes) -> str:

@@ -25,7 +25,7 @@ from pyrqlite._database.session import CallOptions, Outcome, Session, call_optio
 from pyrqlite._plan.access import Access
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.regions import ANYTHING, Region
-from pyrqlite._protocol.messages import Item, Result, Rows, item
+from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.answers import take_time
 from pyrqlite._transaction.digest import encode, size_of
@@ -60,14 +60,14 @@ def read_file(
         return None
     reads: list[FileRead] = [(planned, query.values)]
     if access.keys is not None:
-        reads.append(local.file.read_of(access.keys))
+        reads.append(local.file.read_of(*parts_of(access.keys)))
     elif not plan.calls.all:
         planned.may_wait = True
     # A transaction that writes often changes what it reads next, and then needs the whole row.
     seed, cover = plan.seed, None
     if log.writes and seed and seed.row is None and (cover := seed.scan.only_cover(query.values)):
         text = seed.scan.layout.row_query(cover.columns, IN_PASSING.bytes)
-        reads.append(local.file.read_of([text, *cover.values]))
+        reads.append(local.file.read_of(text, cover.values))
     answer = ask_file(session, local, log, reads, options, needs_one_time=needs_one_time)
     if answer is None:
         return None
@@ -221,7 +221,7 @@ def fetch_from_file(
         yield from refresh_local(session, local, None, options)
     if local.file is None:
         return None
-    reads = [*map(local.file.read_of, fetches)]
+    reads = [local.file.read_of(*parts_of(each)) for each in fetches]
     answer = ask_file(session, local, log, reads, options, needs_one_time=True)
     if answer is None:
         return None

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
+
+import pytest
 
 import pyrqlite
 from pyrqlite import Connection
@@ -54,7 +57,7 @@ SELECT (SELECT day FROM item), EXISTS (SELECT 1 FROM tag), (1, 2) < (1, 3)
 SELECT upper(name), lower(name), length(data), typeof(amount), quote(data), hex(price) FROM item
 SELECT sum(price), avg(amount), total(price), max(data), round(sum(price), 1) FROM item
 SELECT price || '', CAST(price AS TEXT), CAST(data AS INT), amount + 1, 1 / 0, 7 % -2 FROM item
-SELECT code, name LIKE 'äp%', data LIKE 'a%', data GLOB 'a*', price NOT LIKE '1._' FROM item
+SELECT code, name LIKE 'äp%', doc LIKE '{%', code GLOB '[xy]', price NOT LIKE '1._' FROM item
 SELECT code FROM item WHERE name LIKE 'a%'
 SELECT code FROM item WHERE code GLOB 'x*' OR name LIKE 'A!%' ESCAPE '!'
 SELECT date(day, '+1 month'), strftime('%Y %W %f', day), unixepoch(day), printf('%.2f', price) FROM item
@@ -111,3 +114,17 @@ def test_answers_are_those_of_the_server(site: Site) -> None:
                 by_node.add(sql)
     assert not different
     assert not by_node.intersection(BY_FILE.splitlines())
+
+
+@pytest.mark.parametrize("key", [b"\x00\xff", b"", "x'00ff'", "é'", 2.5, math.inf])
+def test_writes_find_their_rows_by_any_key(any_site: Site, key: object) -> None:
+    """The server gets some values in another form than the file."""
+    any_site.writer.execute("CREATE TABLE keyed (id PRIMARY KEY, n)")
+    any_site.writer.execute("INSERT INTO keyed VALUES (?, 1)", (key,))
+    any_site.warm()
+    connection = any_site.connect(autocommit=False)
+    with pytest.raises(pyrqlite.IntegrityError):
+        connection.execute("INSERT INTO keyed VALUES ('other', 2), (?, 2)", (key,))
+    connection.rollback()
+    with pytest.raises(pyrqlite.IntegrityError):
+        connection.execute("INSERT INTO keyed VALUES (?, 2)", (key,))

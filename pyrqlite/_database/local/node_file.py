@@ -36,7 +36,7 @@ from pyrqlite._plan.alike import is_call_alike, reads_clock
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.local_read import CHECKED_FUNCTIONS, counts_table, local_text
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._protocol.messages import Item, Rows
+from pyrqlite._protocol.messages import Rows, parts_of
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
@@ -55,6 +55,8 @@ _PAUSE_SECONDS = 0.05
 # For so long the nodes answer a query that took too long, or had values that only they can compute with.
 _SLOW_SECONDS = 10.0
 _MOST_PLANS = 2048
+# apsw compiles a statement again if so many others have run since, even the same one again and again.
+_KEPT_STATEMENTS = 512
 # How many steps of SQLite's machine run between two looks at the time.
 _STEPS = 2000
 
@@ -134,9 +136,8 @@ class NodeFile:
             return None
         return found
 
-    def read_of(self, item: Item) -> FileRead:
+    def read_of(self, text: str, values: Sequence[Value]) -> FileRead:
         """Return a query of the driver for `read_together`."""
-        text, *values = [item] if isinstance(item, str) else item
         return FileQuery(text, self.generation, []), values
 
     def read(
@@ -167,7 +168,7 @@ class NodeFile:
 
     def times(self, names: Iterable[str]) -> dict[str, int] | None:
         """Return the versions of these regions."""
-        query, values = self.read_of(versions.times_of([*names]))
+        query, values = self.read_of(*parts_of(versions.times_of([*names])))
         return self._run(lambda connection: dict(self._rows(connection, query, values)))
 
     def _read_state(self, connection: apsw.Connection) -> FileState:
@@ -307,7 +308,9 @@ class NodeFile:
         check_access(self.path)
         self._identity = self._files()
         os.stat(f"{self.path}-wal")
-        self._connection = connection = apsw.Connection(self.path, apsw.SQLITE_OPEN_READONLY)
+        self._connection = connection = apsw.Connection(
+            self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=_KEPT_STATEMENTS
+        )
         self.generation += 1
         connection.execute("PRAGMA query_only = 1; BEGIN")
         texts = [connection.execute(text).get for text in SCHEMA_QUERIES]

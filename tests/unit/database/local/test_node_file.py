@@ -389,7 +389,7 @@ def test_the_right_to_open_it_is_checked_each_time(
 
 def test_rows_and_state_are_of_one_snapshot(file: NodeFile, node: sqlite3.Connection) -> None:
     assert rows(file, BY_KEY, 1)
-    clock = file.read_of(f"SELECT n FROM {VERSIONS} WHERE name = ''")
+    clock = file.read_of(f"SELECT n FROM {VERSIONS} WHERE name = ''", ())
     [version] = node.execute("PRAGMA schema_version").fetchone()
     for time in (10, 11, 11):
         node.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
