@@ -13,6 +13,8 @@ from pyrqlite._connection_base import BaseConnection
 from pyrqlite._database.attempts import Attempts
 from pyrqlite._database.database import Database, acquire, check_same_server, release
 from pyrqlite._database.read import last_write
+from pyrqlite._database.session import CallOptions, Outcome
+from pyrqlite._engine.at_once import read_at_once
 from pyrqlite._engine.control import (
     abandon_block,
     close_block,
@@ -149,6 +151,18 @@ class AsyncConnection(BaseConnection[R]):
     async def _run_borrowed(self, session: EngineSession, flow: Flow[T]) -> T:
         with _transports.borrowed(session.cluster) as transport:
             return await run(flow, transport.send)
+
+    def _read_at_once(
+        self, operation: str | Template, parameters: Parameters | None, options: CallOptions
+    ) -> Outcome | None:
+        """Return the rows of a query from the local file; None if it needs `run`."""
+        session = self._session
+        if session is None or type(operation) is not str or listeners:
+            return None
+        # `run` knows what to do about another task, and about another loop.
+        if self._running or self.loop is not asyncio.get_running_loop():
+            return None
+        return read_at_once(session, operation, parameters, options)
 
     async def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any

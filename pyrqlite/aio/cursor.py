@@ -54,10 +54,16 @@ class AsyncCursor(BaseCursor[R]):
         Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
         has to run again.
         """
-        given = self._connection.options
-        if (given.local or given.replica) and next(_lets_others_run):
+        connection = self._connection
+        if connection._has_file and next(_lets_others_run):
             await asyncio.sleep(0)
-        return await self._connection.run(self._execute(operation, parameters, options))
+        if connection._has_file and not (options or self._closed):
+            outcome = connection._read_at_once(operation, parameters, self._defaults)
+            if outcome is not None:
+                self._begin(operation, options)
+                self._show(outcome)
+                return self
+        return await connection.run(self._execute(operation, parameters, options))
 
     def stream(
         self,
