@@ -13,6 +13,7 @@ import apsw
 import pyrqlite
 from pyrqlite._database.database import forget_clusters
 from pyrqlite._database.local import node_file
+from pyrqlite._database.replica.freshness import ReplicaFreshness
 from tests.support.plain_http import send_once
 
 # No time ends, so that the load of the machine does not decide who answers.
@@ -36,6 +37,7 @@ class File:
     def __init__(self, url: str, stack: ExitStack) -> None:
         for name, value in _PATIENCE.items():
             stack.enter_context(mock.patch(f"pyrqlite._database.{name}", value))
+        stack.enter_context(mock.patch.object(ReplicaFreshness, "warn"))  # of each download
         self.path = str(Path(stack.enter_context(TemporaryDirectory())).resolve() / "file")
         self.mode = "follow"
         # The place of its rows among the states of the model; they may be newer.

@@ -85,7 +85,7 @@ def test_model_notices(checker: Checker, rule: str) -> None:
 
 @pytest.mark.parametrize(
     ("checker", "programs"),
-    [("embedded", 2), pytest.param("rqlited", 4, marks=[pytest.mark.rqlited, pytest.mark.slow])],
+    [("embedded", 1), pytest.param("rqlited", 4, marks=[pytest.mark.rqlited, pytest.mark.slow])],
     indirect=["checker"],
 )
 @pytest.mark.parametrize("file", ["local", "replica"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, cast
 from unittest import mock
@@ -185,3 +186,12 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         with pytest.raises(Difference, match="rows of execute"):
             exec(source, {})
     exec(source, {})
+
+
+def test_a_refused_write_keeps_the_lock(checker: Checker) -> None:
+    """So does a write that fails in `sqlite3`."""
+    refused = "0 UPDATE t SET n = last_insert_rowid()"
+    program = history("sqlite3", f"0 {WORD}, ('a')", "0 rollback", refused, f"1 {RAISE}")
+    counts: Counter[str] = Counter()
+    assert checker.difference(program, counts) is None
+    assert counts["unknown functions"] == counts["locked"] == 1
