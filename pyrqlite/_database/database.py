@@ -52,6 +52,8 @@ class SchemaCache:
         # A hash of the answer that has confirmed it last. Until `doubted_until` it is enough to compare it.
         self.digest = 0
         self.doubted_until = 0.0
+        # Until then the next load needs no Raft entry, since this process has just changed the schema.
+        self.own_ddl_until = 0.0
         # The versions that other nodes than the leader have shown since it was loaded.
         self.other_versions: set[int] = set()
         # The same, or one that any node has shown since. It is only for reads at the level none.
@@ -83,6 +85,10 @@ class SchemaCache:
     def expire(self) -> None:
         """Load the schema again before its next use."""
         self.expires_at = self.doubted_until = self.at_node_until = 0.0
+
+    def record_own_ddl(self) -> None:
+        """Record that a leader has applied DDL of this process."""
+        self.own_ddl_until = time.monotonic() + _SCHEMA_SECONDS
 
     def forget_refusal(self) -> None:
         """After another 401, stop believing that the user may not read the schema: the password may be wrong."""

@@ -33,6 +33,7 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     """Return the schema as it was at most a minute ago; None if the user may not read it.
 
     It is read at the level strong: at any other level, a node that has just started may show an older one.
+    After DDL of this process the level weak is enough for once, since that shows all its writes.
     """
     cache = session.database.schema_cache
     if cache.is_fresh():
@@ -82,11 +83,14 @@ def _load(session: Session) -> Flow[list[Item]]:
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
     items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracking.CLOCK_AND_NAMES]
+    follows_own_ddl, cache.own_ddl_until = monotonic() < cache.own_ddl_until, 0.0
     try:
-        # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
-        answer = yield from send_query(
-            session, items, "strong", shared_if_alike(session, dumps(items))
-        )
+        if follows_own_ddl:
+            answer = yield from send_query(session, items)
+        else:
+            # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
+            share = shared_if_alike(session, dumps(items))
+            answer = yield from send_query(session, items, "strong", share)
     except AccessDeniedError:
         cache.put(None)
         raise
@@ -122,6 +126,7 @@ def _load_and_renew(session: Session) -> Flow[DatabaseError | None]:
 
 def expire_after_ddl(session: Session) -> Flow[None]:
     """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
+    session.database.schema_cache.record_own_ddl()
     session.database.expire_schema()
     if session.database.clock.has_tracking:
         # The DDL is applied, and must not look as if it had failed.

@@ -111,3 +111,14 @@ def test_a_savepoint_without_writes_is_undone_at_no_cost(connection: Connection)
                     connection.execute("INSERT INTO t (n) VALUES (?)", (-n,))
 
     assert_linear(loop, 400, reserves_keys=True)
+
+
+def test_the_schema_after_own_ddl_needs_no_entry(connection: Connection) -> None:
+    def migrate(name: str) -> None:
+        connection.execute(f"CREATE TABLE {name} (a)")
+        connection.commit()
+
+    migrate("first")
+    migrate("second")
+    assert measure(lambda: migrate("third")).entries == 1
+    assert connection.execute("SELECT * FROM third").fetchall() == []
