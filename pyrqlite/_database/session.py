@@ -240,10 +240,11 @@ def _request_of(
     path, parameters, target = _url_of(endpoint, kind.led)
     body = dumps(items)
     request = Request("POST", path, body, kind, timeout, parameters, kind.led, target)
-    for each in items:
-        if type(each) is SpooledItem:
-            request.download = Spool()
-            break
+    if kind.repeatable:  # the answer to a write is never spooled
+        for each in items:
+            if type(each) is SpooledItem:
+                request.download = Spool()
+                break
     if session.cluster.log_values:
         logger.debug("POST %s: %s", target, body.decode())
     return request
