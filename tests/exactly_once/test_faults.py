@@ -108,7 +108,13 @@ WORKS = (
     ),
     Work("pipeline", _pipeline, ("committed",), [(1, 1), (2, 0)], autocommit=False),
 )
-works = pytest.mark.parametrize("work", WORKS, ids=lambda work: work.name)
+works = pytest.mark.parametrize(
+    "work",
+    [
+        pytest.param(work, id=work.name, marks=[pytest.mark.slow] * (work.name == "kept row"))
+        for work in WORKS
+    ],
+)
 # One of each way to store counts: those of a statement, none for several, a commit's.
 FEW = [work for work in WORKS if work.name in ("insert", "listed rows", "transaction")]
 few_works = pytest.mark.parametrize("work", FEW, ids=lambda work: work.name)
