@@ -19,11 +19,12 @@ def draw(pages: Mapping[tuple[str, bool], tuple[float, int]], file: Path) -> Non
         y += _ROW if has_replica else _ROW + 10
         width = max(1.0, _LONGEST * seconds / most)
         label, color = ("with a replica", _BLUE) if has_replica else ("without", _GRAY)
+        result = f"{seconds * 1000:,.0f} ms, {trips} round trip{'' if trips == 1 else 's'}"
         parts += [
             *([] if has_replica else [f'<text x="0" y="{y}">leader {place}</text>']),
             f'<text x="{_LEFT - 8}" y="{y}" text-anchor="end">{label}</text>',
             f'<rect x="{_LEFT}" y="{y - 15}" width="{width:.1f}" height="20" fill="{color}"/>',
-            f'<text x="{_LEFT + width + 8:.1f}" y="{y}">{seconds * 1000:,.0f} ms, {trips} round trips</text>',
+            f'<text x="{_LEFT + width + 8:.1f}" y="{y}">{result}</text>',
         ]
     head = (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="760" height="{y + 14}" viewBox="0 0 760 {y + 14}" '

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import apsw
 import pytest
@@ -18,8 +19,9 @@ import tenacity
 
 import pyrqlite
 from pyrqlite._database.replica import download, follower, lock_file, wait
-from pyrqlite._database.replica.file import Copy
-from pyrqlite._transport.io import Request
+from pyrqlite._database.replica.file import Copy, ReplicaFile
+from pyrqlite._database.replica.paths import APPLICATION_ID
+from pyrqlite._transport.io import LocalFailure, Request
 from rqlite_embedded import EmbeddedServer, Options
 from tests.replica_file.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
 from tests.support.rqlited import User, wait_until, write_users
@@ -146,6 +148,15 @@ def test_files_that_are_deleted_while_in_use(
         assert len(warnings_in(caplog)) == n
 
 
+def test_a_file_that_another_process_is_making_is_not_damaged(tmp_path: Path) -> None:
+    file = ReplicaFile(str(tmp_path / "app.db"), lambda: None)
+    with closing(file), closing(apsw.Connection(file.path)) as maker:
+        maker.pragma("application_id", APPLICATION_ID)
+        assert file.open()
+        maker.execute("PRAGMA journal_mode = WAL; CREATE TABLE t (n)").fetchall()
+        assert file.open()
+
+
 @pytest.mark.parametrize("when", ["download", "poll"])
 def test_a_full_disk(
     any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, when: str
@@ -159,8 +170,6 @@ def test_a_full_disk(
         with download._as_local():
             raise OSError(errno.ENOSPC, "the disk is full")
 
-    # Between two attempts it only needs a download, which is no news.
-    monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 0.05)
     connection = any_site.warm()[0] if when == "poll" else any_site.connect()
     with monkeypatch.context() as patch:
         patch.setattr(*((Copy, "apply") if when == "poll" else (download._Sink, "write")), fail)
@@ -169,6 +178,22 @@ def test_a_full_disk(
             lambda: query(connection, ROWS) == [(1, 1)] and len(failures) > 2, what="3 attempts"
         )
     any_site.assert_same(connection)
+    [warning] = warnings_in(caplog)
+    assert "disk is full" in warning
+
+
+@pytest.mark.slow
+def test_the_pause_after_a_failed_download_is_no_news(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 1e6)
+    monkeypatch.setattr(follower, "RETRY_SECONDS", 1e6)
+    monkeypatch.setattr(download._Sink, "write", Mock(side_effect=LocalFailure("disk is full")))
+    connection = any_site.connect()
+    assert query(connection, ROWS) == [(1, 0)]
+    replica_of(connection).ask(0).result()
+    assert "needs a download" in str(replica_of(connection).problem)
+    assert query(connection, ROWS) == [(1, 0)]
     [warning] = warnings_in(caplog)
     assert "disk is full" in warning
 

@@ -74,10 +74,11 @@ def test_tables_without_intact_triggers_are_left_to_the_server(site: Site) -> No
 
 
 @pytest.mark.slow
-def test_the_first_poll_confirms_the_schema_of_a_download(site: Site) -> None:
-    def migrate(request: Request) -> None:
-        if request.path == "/db/backup" and downloads(sent) == 1:
-            site.without_driver("CREATE TABLE late (n)")
+@pytest.mark.parametrize("place", [-1, -2], ids=["before", "after"])
+def test_the_first_poll_confirms_the_schema_of_a_download(site: Site, place: int) -> None:
+    def migrate(_: Request) -> None:
+        if downloads(sent) == 1 and sent.paths[place] == "/db/backup":
+            site.without_driver("CREATE TABLE IF NOT EXISTS late (n)")
 
     connection = site.connect()
     sent = counting(connection)
@@ -192,6 +193,7 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
     sent.before = hold
     connection.execute("ALTER TABLE t ADD COLUMN c")
     assert query(connection, ROWS) == [(1, 0, None)]
+    assert "needs a download" in str(replica_of(connection).problem)  # the read has not waited
     assert has_begun.wait(60)
     other = site.connect(connect_timeout=7)  # as another process, it finds the lock taken
     other_sent = counting(other)
@@ -231,4 +233,4 @@ def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     connection.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == [(1, 1)]
     assert downloads(sent) == 1
-    assert all(each.kind.led for each in sent.requests)
+    assert all(each.kind.led and "level=none" not in each.target for each in sent.requests)

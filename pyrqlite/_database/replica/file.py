@@ -226,7 +226,9 @@ class ReplicaFile:
             self._inode = inode
             self._on_other_file()
         if self._copy is not None and wal_inodes != self._wal_inodes:
-            raise apsw.CorruptError("its WAL was deleted")
+            if None not in self._wal_inodes:
+                raise apsw.CorruptError("its WAL was deleted")
+            self.close()  # another process was just making the file
         if self._copy is None and inode is not None and os.path.getsize(self.path):
             for path in _files_of(self.path):
                 with suppress(FileNotFoundError):
