@@ -105,15 +105,17 @@ def test_the_log_has_keys_and_not_rows(url: str, consumer: Consumer) -> None:
 def test_no_trigger_is_made_for_an_old_definition(url: str, connection: Connection) -> None:
     outside(url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a)", "CREATE UNIQUE INDEX i ON t (a)")
     migrations = ["DROP INDEX i; ALTER TABLE t DROP COLUMN a"]
+    applied: list[int] = []
 
     def migrate(request: Request) -> None:
-        if b"CREATE TRIGGER" in (request.body or b"") and migrations:
+        if not migrations:  # the next renewal would mend a wrong trigger, so write before it
+            applied.append(outside(url, "INSERT INTO t VALUES (NULL)", may_fail=True))
+        elif b"CREATE TRIGGER" in (request.body or b""):
             outside(url, migrations.pop())
 
     counting(connection).before = migrate
     connection.admin.track("t")
-    assert not migrations
-    outside(url, "INSERT INTO t VALUES (1)")
+    assert set(applied) == {1}
 
 
 def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) -> None:
