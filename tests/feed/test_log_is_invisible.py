@@ -96,6 +96,7 @@ def test_a_dump_is_loaded_beside_a_log(url: str, consumer: Consumer) -> None:
         assert len(catch_up(url, Consumer(connection))) == 3
 
 
+@pytest.mark.slow
 def test_alembic_migrates(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, WRITES[0], "CREATE UNIQUE INDEX by_b ON t (b)")
     engine = sqlalchemy.create_engine(url.replace("http", "rqlite"))
