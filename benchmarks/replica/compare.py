@@ -19,6 +19,7 @@ import django
 from django.conf import settings
 
 import pyrqlite
+from benchmarks import change_log
 from benchmarks.postgres import workloads
 from benchmarks.ratios import Ratio, times_faster
 from benchmarks.replica.picture import draw
@@ -203,6 +204,7 @@ def run(options: argparse.Namespace) -> None:
     binary = find_rqlited()
     if binary is None:
         sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
+    change_log.run(argparse.Namespace(rounds=4 * options.rounds))
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         url = stack.enter_context(rqlited(binary, folder / "node", foreign_keys=True)).url

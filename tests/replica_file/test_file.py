@@ -172,7 +172,8 @@ def test_a_full_disk(
 
     connection = any_site.warm()[0] if when == "poll" else any_site.connect()
     with monkeypatch.context() as patch:
-        patch.setattr(*((Copy, "apply") if when == "poll" else (download._Sink, "write")), fail)
+        owner, name = (Copy, "apply") if when == "poll" else (download._Sink, "write")
+        patch.setattr(owner, name, fail)
         connection.execute("UPDATE t SET n = 1")
         wait_until(
             lambda: query(connection, ROWS) == [(1, 1)] and len(failures) > 2, what="3 attempts"

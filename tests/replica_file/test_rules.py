@@ -78,7 +78,7 @@ def test_tables_without_intact_triggers_are_left_to_the_server(site: Site) -> No
 def test_the_first_poll_confirms_the_schema_of_a_download(site: Site, place: int) -> None:
     def migrate(_: Request) -> None:
         if downloads(sent) == 1 and sent.paths[place] == "/db/backup":
-            site.without_driver("CREATE TABLE IF NOT EXISTS late (n)")
+            site.without_driver("CREATE VIEW IF NOT EXISTS late AS SELECT * FROM t WHERE 0")
 
     connection = site.connect()
     sent = counting(connection)
@@ -93,7 +93,8 @@ def test_a_download_is_caught_up_and_then_copied_in(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection, _ = site.warm()
-    prepare, replace_by, copied = Copy.prepare, ReplicaFile.replace_by, []
+    prepare, replace_by = Copy.prepare, ReplicaFile.replace_by
+    copied: list[object] = []
 
     def write_meanwhile(*arguments: Any) -> bool:
         site.without_driver("UPDATE t SET n = 1")

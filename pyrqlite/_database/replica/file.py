@@ -145,7 +145,7 @@ class Copy:
             "PRAGMA writable_schema = RESET"
         )
         names = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'"
-        for (name,) in connection.execute(names).fetchall():
+        for (name,) in list[Any](connection.execute(names)):
             if name not in kept:
                 connection.execute(f"DROP TABLE {quote_name(name)}")
 
