@@ -88,7 +88,7 @@ def test_model_notices(checker: Checker, rule: str) -> None:
     [("embedded", 1), pytest.param("rqlited", 4, marks=[pytest.mark.rqlited, pytest.mark.slow])],
     indirect=["checker"],
 )
-@pytest.mark.parametrize("file", ["local", "replica"])
+@pytest.mark.parametrize("file", ["local", pytest.param("replica", marks=pytest.mark.slow)])
 def test_random_programs(checker: Checker, programs: int, file: FileOption) -> None:
     counts: Counter[str] = Counter()
     for seed in range(round(programs * SCALE)):
