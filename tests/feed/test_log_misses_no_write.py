@@ -41,6 +41,13 @@ WRITES = {
     " | UPDATE OR REPLACE t SET k = NULL",
     "generated": f"CREATE TABLE t (id INTEGER PRIMARY KEY, a, b, g AS (b * 2) UNIQUE); {ROWS}"
     " | UPDATE OR REPLACE t SET b = 1 WHERE id = 2",
+    "generated from two": "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b, g AS (a || b) UNIQUE);"
+    " INSERT INTO t VALUES (1, 'x', 'z'), (2, 'y', 'z') | UPDATE OR REPLACE t SET a = 'x' WHERE id = 2",
+    "generated from a default": "CREATE TABLE t (id PRIMARY KEY, a NOT NULL DEFAULT 'x', g AS (a || 1) UNIQUE);"
+    " INSERT INTO t VALUES (1, 'x') | REPLACE INTO t VALUES (2, NULL)",
+    "generated from a text": "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, g AS (quote(a)) UNIQUE);"
+    " INSERT INTO t VALUES (1, 5), (2, 6)"
+    " | REPLACE INTO t VALUES (3, '5'); UPDATE OR REPLACE t SET a = '6' WHERE id = 3",
     "rowid": f"CREATE TABLE t (id TEXT PRIMARY KEY, a, b); {ROWS} | REPLACE INTO t (oid, id) VALUES (1, 'z')",
     "other case": "CREATE TABLE t (k TEXT COLLATE NOCASE PRIMARY KEY); INSERT INTO t VALUES ('a'), ('b')"
     " | REPLACE INTO t VALUES ('A'); UPDATE t SET k = 'B' WHERE k = 'b'",

@@ -231,15 +231,29 @@ class _TriggerWriter:
             source += " AS found"
         select = f"{self._append} SELECT {self._head}, {', '.join(self._key)} FROM {source}"
         lookups = [f"{select} WHERE {' AND '.join(self._collisions(each))}" for each in indexes]
+        columns = sorted({name for index in indexes for name in self._table.depends_on(index)})
+        if doubt := self._doubt_of_generated(columns):
+            lookups.append(f"{select} WHERE {doubt}")
         is_own = " AND ".join(f"{each} COLLATE BINARY IS old.{each}" for each in self._key)
-        columns = {name for index in indexes for name in self._table.depends_on(index)}
-        of_indexes = _update_of([*sorted(columns), *self._rowid_names])
+        of_indexes = _update_of([*columns, *self._rowid_names])
         return [
             self._trigger("BEFORE INSERT", *lookups),
             self._trigger(
                 f"BEFORE {of_indexes}", *(f"{each} AND NOT ({is_own})" for each in lookups)
             ),
         ]
+
+    def _doubt_of_generated(self, names: Sequence[str]) -> str | None:
+        """Return the condition under which `new` may have a wrong generated value; None if no column is generated.
+
+        REPLACE stores a default for a NULL only after the triggers. The condition also names all these columns:
+        SQLite 3.53 computes `new` with NULL for those that neither the UPDATE nor a trigger names.
+        """
+        if not any(column and column.generated for column in map(self._table.column, names)):
+            return None
+        values = {name: f"new.{quote_name(name)}" for name in names}
+        nulls = [f"{new} IS NULL" for name, new in values.items() if self._new(name) != new]
+        return f"coalesce({' OR '.join(nulls) or 0}, {', '.join(values.values())})"
 
     def _collisions(self, index: Index) -> Iterator[str]:
         """Yield the conditions for a row that has the new row's entry in an index. SQLite searches that index."""
