@@ -13,11 +13,10 @@ from django.db.backends.base.creation import BaseDatabaseCreation
 from django.db.utils import NotSupportedError
 
 import pyrqlite
-from django_rqlite.settings import connection_parameters, in_process_target
+from django_rqlite.settings import RUNNING, connection_parameters, in_process_target
 from pyrqlite.options import Options, resolve
 
 _CLONES = "DJANGO_RQLITE_CLONES"
-_RUNNING = "RUNNING"
 _SERVER = ("HOST", "PORT", "USER", "PASSWORD")
 
 
@@ -53,7 +52,7 @@ class DatabaseCreation(BaseDatabaseCreation):
         super().destroy_test_db(old_database_name, verbosity, keepdb, suffix)
         if self._replaced and suffix is None:
             settings_dict, replaced = self.connection.settings_dict, self._replaced.pop()
-            settings_dict["TEST"][_RUNNING] = replaced.pop(_RUNNING)
+            settings_dict["TEST"][RUNNING] = replaced.pop(RUNNING)
             settings_dict.update(replaced)
         if _CLONES in os.environ:
             with contextlib.suppress(OSError):  # it still has other copies in it
@@ -68,6 +67,7 @@ class DatabaseCreation(BaseDatabaseCreation):
             name = in_process_target(name, settings_dict["TEST"]["MIRROR"] or self.connection.alias)
         self.connection.close()
         settings_dict.update({key: primary_settings_dict[key] for key in _SERVER}, NAME=name)
+        settings_dict["TEST"][RUNNING] = True
 
     def _refuse_real_database(self) -> None:
         settings_dict = self.connection.settings_dict
@@ -80,15 +80,13 @@ class DatabaseCreation(BaseDatabaseCreation):
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         settings_dict = self.connection.settings_dict
-        is_running = settings_dict["TEST"].get(_RUNNING, False)
+        is_running = settings_dict["TEST"].get(RUNNING, False)
         if not is_running:  # if it is, this is a test database already
             self._refuse_real_database()
         self.connection.close()
-        self._replaced.append(
-            {**{key: settings_dict[key] for key in _SERVER}, _RUNNING: is_running}
-        )
+        self._replaced.append({**{key: settings_dict[key] for key in _SERVER}, RUNNING: is_running})
         settings_dict.update(dict.fromkeys(_SERVER, ""))
-        settings_dict["TEST"][_RUNNING] = True
+        settings_dict["TEST"][RUNNING] = True
         name = self._get_test_db_name()
         if not keepdb:
             self._destroy_test_db(name, verbosity)
@@ -152,7 +150,7 @@ class DatabaseCreation(BaseDatabaseCreation):
         options = {
             key: value
             for key, value in self.connection.settings_dict["OPTIONS"].items()
-            if key != "isolation_level"
+            if key not in ("isolation_level", "replica", "local")
         }
         connection = pyrqlite.connect(address, **options, autocommit=True)
         with contextlib.closing(connection), _empty_database() as file:

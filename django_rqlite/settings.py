@@ -29,6 +29,8 @@ _KNOWN = {field.name for field in dataclasses.fields(Options)} - {
     "row_factory",
 }
 TRANSACTION_MODES = ("DEFERRED", "IMMEDIATE", "EXCLUSIVE")
+# In the settings TEST: the connection has a test database.
+RUNNING = "RUNNING"
 _IN_PROCESS = {"fk": True, "extensions": True}
 
 
@@ -44,6 +46,9 @@ def connection_parameters(
             "For a server in this process (a path or ':memory:'), leave out HOST"
         )
     params = _options(settings_dict)
+    if settings_dict.get("TEST", {}).get(RUNNING):
+        # These files have the real database.
+        params = {key: value for key, value in params.items() if key not in ("replica", "local")}
     if _is_url(name):
         given = {key: settings_dict.get(key.upper()) for key in ("user", "password")}
         return {**params, **{key: value for key, value in given.items() if value}, "target": name}

@@ -92,6 +92,7 @@ class BaseConnection(Generic[R]):
         )
         self._session = self._new_session()
         self._has_file = self._session.database.local is not None
+        self._session.see_writes(of_machine=True)
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> EngineSession:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from time import perf_counter
+from time import monotonic, perf_counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyrqlite._cluster.cluster import Cluster
@@ -159,6 +159,17 @@ class Session:
     interrupted_writes: list[PendingWrite] = field(default_factory=list)
     # The addresses of the cluster that the last call has used, if its name is followed.
     names: Names | None = None
+    # A replica answers only after a poll that has begun after this time, by monotonic().
+    polled_after: float = 0.0
+
+    def see_writes(self, *, of_machine: bool) -> None:
+        """Have a replica show all writes so far: of anybody, or of the processes of this machine.
+
+        It is for the start of a unit of work. Before each read it would leave nothing of the gain.
+        """
+        local = self.database.local
+        if local is not None and local.may_lack_writes(of_machine=of_machine):
+            self.polled_after = monotonic()
 
     @property
     def is_pipelined(self) -> bool:

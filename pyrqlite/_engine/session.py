@@ -54,6 +54,7 @@ class EngineSession(Session):
                 raise OperationalError("cannot start a transaction within a transaction")
             old.check_usable()
             old.discard()
+        self.see_writes(of_machine=False)  # it usually writes, and a late row would be a conflict
         self._transaction = Transaction(
             self,
             self.mode.isolation,
@@ -76,6 +77,8 @@ class EngineSession(Session):
         if transaction is None and not mode.autocommit and (writes or not mode.like_sqlite3):
             transaction = Transaction(self, mode.isolation, is_explicit=mode.like_sqlite3)
             self._transaction = transaction
+            if self.database.local is not None:
+                self.see_writes(of_machine=True)
         return transaction
 
     def drop_refused(self) -> Transaction | None:

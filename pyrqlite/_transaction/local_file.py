@@ -217,7 +217,7 @@ def fetch_from_file(
     session: Session, local: FileFreshness, log: Log, fetches: Sequence[Item], options: CallOptions
 ) -> Flow[tuple[int, list[Result]] | None]:
     """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
-    if local.needs_refresh(session.database.clock.latest):
+    if local.needs_refresh(session.database.clock.latest) or local.asked_at < session.polled_after:
         yield from refresh_local(session, local, None, options)
     if local.file is None:
         return None

@@ -64,8 +64,7 @@ def test_a_django_shop(site: Site) -> None:
     output = subprocess.check_output(command, cwd=ROOT, timeout=300)
     page, checkout, after_write, next_page, _, after_checkout = map(int, output.split())
     assert (page, after_write, next_page) == (0, 1, 0)
-    assert checkout <= 4
-    assert after_checkout <= 5
+    assert max(checkout, after_checkout) <= 5
 
 
 def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:

@@ -36,7 +36,8 @@ class FileFreshness:
         self.database = 0
         self._unseen_writes = 0
         self._asked_in = (0, 0)
-        self._valid_until = self._retry_at = 0.0
+        # When the leader was last asked for its clock, by monotonic().
+        self.asked_at = self._valid_until = self._retry_at = 0.0
         # A read has wanted the file since the poller has last looked.
         self.is_used = False
         # No leader answers, and reads at the level none take the file as it is. Only a replica allows that.
@@ -105,11 +106,15 @@ class FileFreshness:
         with self._lock:
             if asked_at + CLOCK_SECONDS >= self._valid_until:  # else a later question was faster
                 self.database, self._asked_in = database, state
-                self._valid_until = asked_at + CLOCK_SECONDS
+                self.asked_at, self._valid_until = asked_at, asked_at + CLOCK_SECONDS
             self._retry_at = 0.0
 
     def expect(self, writes: frozenset[Region]) -> None:
         """Record the regions of a write that this process is about to send. Only a replica has a use for them."""
+
+    def may_lack_writes(self, *, of_machine: bool) -> bool:
+        """Return whether a poll could bring writes: any, or those of this machine. A node's file needs none."""
+        return False
 
     def record_write(self, *, knows_time: bool) -> None:
         """Record that this process has written something. The other users of the file never know at what time."""

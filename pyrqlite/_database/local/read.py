@@ -65,7 +65,7 @@ def _least_time(session: Session, local: FileFreshness, options: CallOptions) ->
     """Return the time that the file has to have reached; None if that is not known."""
     if local.is_cut_off and not options.read_kind.led:
         time = 0
-    elif local.knows_clock():
+    elif local.knows_clock() and local.asked_at >= session.polled_after:
         time = session.database.clock.latest
     else:
         return None

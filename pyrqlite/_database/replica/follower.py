@@ -27,7 +27,7 @@ from pyrqlite._database.local.read import leader_clock
 from pyrqlite._database.replica.download import download, temporary_path
 from pyrqlite._database.replica.file import Copy, CopyState, Origin, OtherFileError, ReplicaFile
 from pyrqlite._database.replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
-from pyrqlite._database.replica.lock_file import LockFile, Progress
+from pyrqlite._database.replica.lock_file import LockFile, Progress, read_marks
 from pyrqlite._database.replica.stored import StoredDatabase
 from pyrqlite._database.session import Session
 from pyrqlite._plan.regions import Region
@@ -67,6 +67,10 @@ class Follower:
         self._state_at = -inf
         # A clock that a poll has not reached.
         self._missed_time = 0
+        # The readers of this round need a poll that has begun after this time.
+        self._wanted_poll = 0.0
+        # That of the last write on this machine before the last poll of this process.
+        self._mark = b""
         self._origin: Origin | None = None
         self._reader: tuple[int, LogReader] | None = None
 
@@ -78,6 +82,7 @@ class Follower:
         """Bring the file up to date, unless another process has. Return the seconds until the next round."""
         replica = self._replica
         wanted, state, began = replica.begin_round(), replica.state, monotonic()
+        self._wanted_poll = replica.wanted_poll
         if state != self._state:
             self._state, self._state_at = state, began
         if not self._database:
@@ -158,7 +163,10 @@ class Follower:
         if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
             return False
         # What no reader waits for can wait for the next poll.
-        return wanted is None or (progress.confirmed_at >= self._state_at and found.clock >= wanted)
+        if wanted is None:
+            return True
+        has_writes = found.clock >= wanted and progress.polled_at >= self._wanted_poll
+        return has_writes and progress.confirmed_at >= self._state_at
 
     def _update(self, progress: Progress, state: tuple[int, int], wanted: int) -> Flow[float]:
         """Poll or download, with the lock."""
@@ -183,7 +191,10 @@ class Follower:
             return self._wait_for_download()
         confirmed_at = progress.confirmed_at if level == "weak" else polled_at
         progress = self._lock_file.write(
-            polled_at=polled_at, confirmed_at=confirmed_at, needs_download=False
+            polled_at=polled_at,
+            confirmed_at=confirmed_at,
+            needs_download=False,
+            polled_mark=self._mark,
         )
         self._missed_time = max(self._missed_time, wanted)
         return self._publish(progress, found, state)
@@ -195,6 +206,7 @@ class Follower:
         if self._reader is None or self._reader[0] != found.download:
             self._reader = found.download, LogReader(copy.origin().tables)
         reader, position = self._reader[1], found.position
+        _, self._mark = read_marks(self._replica.path)
         write_sets = self._replica.write_sets
         if written := {each for _ in range(len(write_sets)) for each in write_sets.popleft()}:
             reader.expect(name for name in reader.tables if Region.whole_table(name) in written)

@@ -9,6 +9,7 @@ from time import monotonic
 
 from pyrqlite._database.local import node_file
 from pyrqlite._database.local.file_freshness import FileFreshness
+from pyrqlite._database.replica.lock_file import mark_write, read_marks
 from pyrqlite._database.replica.reader import ReplicaReader
 from pyrqlite._database.replica.stored import StoredDatabase
 from pyrqlite._forks import with_lock
@@ -30,6 +31,8 @@ class ReplicaFreshness(FileFreshness):
         super().__init__(path)
         # The clock of the file at the follower's last look, and the latest one that a reader has asked for.
         self.time = self.wanted_time = 0
+        # The same for the start of a poll, by monotonic().
+        self.wanted_poll = 0.0
         # Why the nodes answer; None if a poll is all that the file may need.
         self.problem: str | None = None
         # A problem that only the user can solve. Reads raise it.
@@ -90,9 +93,25 @@ class ReplicaFreshness(FileFreshness):
         """Record the regions of a write that this process is about to send."""
         self.write_sets.append(writes)
 
-    def ask(self, time: int) -> Future[None]:
-        """Ask for a file whose clock has reached this time. The future is done when the follower has tried."""
+    def record_write(self, *, knows_time: bool) -> None:
+        """Record that this process has written something, also for the others of the machine."""
+        super().record_write(knows_time=knows_time)
+        mark_write(self.path)
+
+    def may_lack_writes(self, *, of_machine: bool) -> bool:
+        """Return whether a poll could bring writes: any, or those of the processes of this machine."""
+        if not of_machine:
+            return True
+        polled, last = read_marks(self.path)
+        return polled != last
+
+    def ask(self, time: int, polled_after: float = 0.0) -> Future[None]:
+        """Ask for a file whose clock has reached this time, by a poll that began after that one by monotonic().
+
+        The future is done when the follower has tried.
+        """
         with self._lock:
+            self.wanted_poll = max(self.wanted_poll, polled_after)
             self.wanted_time = max(self.wanted_time, time)
             if self._next_round is None:
                 self._next_round = Future()

@@ -13,7 +13,10 @@ from pyrqlite._forks import with_lock
 from pyrqlite.errors import InterfaceError
 
 SUFFIX = "-pyrqlite-lock"
-_FORMAT = struct.Struct("<5d?")
+_FORMAT = struct.Struct("<5d?8s")
+# After the progress comes a mark, which each write changes. It is random, so writers need no lock.
+_MARK_BYTES = 8
+_SIZE = _FORMAT.size + _MARK_BYTES
 # Processes that disagree by more about the beginning of monotonic() do not have the same clock.
 _SAME_CLOCK_SECONDS = 0.05
 
@@ -29,6 +32,8 @@ class Progress(NamedTuple):
     pause: float = 0.0
     # No poll can bring the replica up to date.
     needs_download: bool = False
+    # The mark of the last write before the last finished poll.
+    polled_mark: bytes = bytes(_MARK_BYTES)
 
 
 def open_private(path: str, flags: int = 0) -> int:
@@ -69,9 +74,11 @@ class LockFile:
         # It is opened each time, since somebody may have deleted it.
         self._descriptor = open_private(self._path)
         try:
-            if os.fstat(self._descriptor).st_size not in (0, _FORMAT.size):
+            if os.fstat(self._descriptor).st_size not in (0, _SIZE):
                 raise InterfaceError(f"{self._path} is not the lock of a replica: move it away")
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not os.fstat(self._descriptor).st_size:
+                os.ftruncate(self._descriptor, _SIZE)
         except BaseException as error:
             self._close()
             if isinstance(error, BlockingIOError):
@@ -107,6 +114,30 @@ class LockFile:
         progress = self.read()._replace(**changes)
         os.pwrite(self._descriptor, _FORMAT.pack(_epoch(), *progress), 0)
         return progress
+
+
+def mark_write(replica: str) -> None:
+    """Tell the other processes that this one has written. Without a lock file, none of them has a replica."""
+    with suppress(OSError):
+        descriptor = os.open(replica + SUFFIX, os.O_WRONLY | os.O_NOFOLLOW)
+        try:
+            if os.fstat(descriptor).st_size == _SIZE:
+                os.pwrite(descriptor, os.urandom(_MARK_BYTES), _FORMAT.size)
+        finally:
+            os.close(descriptor)
+
+
+def read_marks(replica: str) -> tuple[bytes, bytes]:
+    """Return `polled_mark` and the mark of the last write. If they are equal, the file has all writes."""
+    try:
+        descriptor = os.open(replica + SUFFIX, os.O_RDONLY)
+        try:
+            marks = os.pread(descriptor, 2 * _MARK_BYTES, _FORMAT.size - _MARK_BYTES)
+        finally:
+            os.close(descriptor)
+    except OSError:
+        return b"", b""
+    return marks[:_MARK_BYTES], marks[_MARK_BYTES:]
 
 
 def _epoch() -> float:

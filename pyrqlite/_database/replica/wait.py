@@ -24,9 +24,9 @@ def wait_for_replica(
     While it has a problem, no read waits. Raises the error that only the user can mend.
     """
     replica.is_used, time = True, max(time, session.database.clock.latest)
-    if not replica.needs_refresh(time):
+    if not replica.needs_refresh(time) and replica.asked_at >= session.polled_after:
         return False
-    awaited = replica.ask(time) if waits and replica.problem is None else None
+    awaited = replica.ask(time, session.polled_after) if waits and replica.problem is None else None
     session.start_poller(session)
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
