@@ -45,7 +45,19 @@ def random_program(seed: int, length: int = STEPS) -> Program:
     # An old transaction repeats its reads before the commit, and a young one relies on versions alone.
     pauses = random.choice([[0.0], [0.0, 0.003], [0.0] * 6 + [0.009, 0.05], [0.05]])
     steps = [step._replace(pause=random.choice(pauses)) for step in steps]
+    if shell:
+        steps = [*_with_late_columns(statements, steps)]
     return Program(tuple(setup), tuple(steps), modes, *options)
+
+
+def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[Step]:
+    """Let another program add a column just before some commits. Any request in between would tell of it."""
+    for number, step in enumerate(steps):
+        if step.call == "commit" and statements.random.random() < 0.2:
+            statements.turn_to_any_table()
+            yield statements.step("SELECT * FROM <t> WHERE <by_key>")._replace(client=step.client)
+            yield statements.step(f"ALTER TABLE <t> ADD COLUMN late{number}")._replace(call="shell")
+        yield step
 
 
 def with_file(program: Program, seed: int, file: FileOption) -> Program:
