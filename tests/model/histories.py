@@ -41,13 +41,13 @@ def random_program(seed: int, length: int = STEPS) -> Program:
             steps.append(random.choice([insert, *others])._replace(call="shell"))
         if random.random() < restore:
             steps.append(Step(client, "backup" if random.random() < 0.4 else "restore"))
-    options = [random.random() < share for share in (0.7, 0.1, 0.85, 0.4)]
+    fk, asyncio, exactly_once, blocks = (random.random() < share for share in (0.7, 0.1, 0.85, 0.4))
     # An old transaction repeats its reads before the commit, and a young one relies on versions alone.
     pauses = random.choice([[0.0], [0.0, 0.003], [0.0] * 6 + [0.009, 0.05], [0.05]])
     steps = [step._replace(pause=random.choice(pauses)) for step in steps]
     if shell:
         steps = [*_with_late_columns(statements, steps)]
-    return Program(tuple(setup), tuple(steps), modes, *options)
+    return Program(tuple(setup), tuple(steps), modes, fk, asyncio, exactly_once, blocks)
 
 
 def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[Step]:

@@ -59,7 +59,7 @@ class Run:
         self.file = FILES[program.file](urls[0], stack) if program.file else None
         # The state after the last write of a client. A file that lacks it must not answer.
         self._own_state = 0
-        path = self.file and self.file.path
+        path = self.file.path if self.file else None
         self.clients = [
             stack.enter_context(closing(Client(urls[number % len(urls)], mode, program, path)))
             for number, mode in enumerate(program.modes)

@@ -201,6 +201,7 @@ class NodeFile:
     def _read_together(
         self, connection: apsw.Connection, reads: Sequence[FileRead], database: int, time: int
     ) -> FileAnswer | None:
+        results: list[Rows] | None
         state, results = self._state, None
         # Most reads find the file as it was, and that shows without a transaction and a query for the state.
         if reads and state.time >= time and state.database == database:
