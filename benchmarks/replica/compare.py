@@ -43,9 +43,9 @@ def round_trips(work: Work) -> int:
     polls = 0
     ask, read_with_head = ReplicaFreshness.ask, pages.read_with_head
 
-    def note_wait(replica: ReplicaFreshness, time: int) -> Future[None]:
+    def note_wait(replica: ReplicaFreshness, time: int, polled_after: float) -> Future[None]:
         with replica._lock:  # the follower begins its round after this
-            awaited[replica] = ask(replica, time)
+            awaited[replica] = ask(replica, time, polled_after)
             return awaited[replica]
 
     def note_poll(session: Session, *arguments: Any) -> Any:
