@@ -60,6 +60,7 @@ RUN_ELSEWHERE = {
 }
 # Each block that is not shell, Python or compared output: its page, its language, and what is done with it.
 OTHER_BLOCKS = [
+    ("README.md", "py", "not run: needs a cluster; local-reads.md has the same for one node"),
     ("administration.md", "text", "not run: an example of an error"),
     ("architecture.md", "mermaid", "test_architecture.py"),
     ("architecture.md", "py", "not run: one line from inside a generator"),

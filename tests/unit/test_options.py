@@ -219,6 +219,7 @@ URL_OPTIONS = [
     ("freshness", "5", 5.0),
     ("freshness", "0.25", 0.25),
     ("freshness_strict", "true", True),
+    ("replica", "/var/lib/app/replica.db", "/var/lib/app/replica.db"),
     ("local", "/var/lib/rqlite/db.sqlite", "/var/lib/rqlite/db.sqlite"),
     ("timeout", "1.5", 1.5),
     ("timeout", "none", None),
