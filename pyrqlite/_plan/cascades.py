@@ -63,6 +63,11 @@ def consequences(schema: Schema, changes: Iterable[Change]) -> list[Change]:
     return reachable(changes, partial(_caused_by, schema))
 
 
+def side_effects(schema: Schema, change: Change) -> list[Change]:
+    """Return all that a change may lead to. An equal change is among that only if something makes it again."""
+    return consequences(schema, _caused_by(schema, change))
+
+
 def _caused_by(schema: Schema, change: Change) -> Iterator[Change]:
     for trigger in fired_by(schema, change):
         for write in writes_of(trigger):

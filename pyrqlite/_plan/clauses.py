@@ -23,6 +23,8 @@ class Operand(NamedTuple):
 
 
 NULL = Operand(None)
+# The alias of the rows in a write of constants. Each begins with a key, and no two have the same.
+CONSTANT_ROWS = "_pyrqlite_rows"
 # New values by folded names of columns; None for one that SQLite has to compute.
 Cells = Mapping[str, Operand | None]
 
@@ -84,6 +86,16 @@ def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
             case _:
                 return None
     return cells
+
+
+def constant_rows(write: tree.Node) -> tree.Query | None:
+    """Return the rows of a write of constants that `split.py` has made, if they are an entry of FROM."""
+    for source in write.walk(tree.Source):
+        match source:
+            case tree.Source(relation=tree.Subquery(query), alias=tree.Name(folded=alias)):
+                if alias == CONSTANT_ROWS:
+                    return query
+    return None
 
 
 def has_subquery(node: tree.Node) -> bool:

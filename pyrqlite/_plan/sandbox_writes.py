@@ -5,7 +5,7 @@ from __future__ import annotations
 from pyrqlite._plan.alike import check_upsert
 from pyrqlite._plan.clauses import has_subquery
 from pyrqlite._plan.covers import Layout, NeedsServer
-from pyrqlite._plan.scans import Scans
+from pyrqlite._plan.scans import ORDER_OF_ROWS, Scans
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import ROWID_NAMES, Table, affinity_of
 
@@ -38,7 +38,7 @@ def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
     if has_late_query and any(scan.links for scan in scans.all):
         raise NeedsServer("it joins rows that it may have changed")
     if depends_on_order(table, assigned, scans):
-        raise NeedsServer("its effect may depend on the order of rows")
+        raise NeedsServer(ORDER_OF_ROWS)
 
 
 def check_resolutions(write: tree.Write, table: Table) -> None:
@@ -54,7 +54,7 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
     """
     if scans.depends_on_order:
         return True
-    if scans.target is None or scans.target.is_single:
+    if scans.target is None or scans.target.is_single or scans.has_one_order:
         return False
     reads_itself = sum(scan.layout.table is table for scan in scans.all) > 1
     return bool(assigned) and (reads_itself or not table.unique_columns.isdisjoint(assigned))

@@ -12,7 +12,14 @@ from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.alike import check_alike
-from pyrqlite._plan.clauses import Operand, has_subquery, operand_of
+from pyrqlite._plan.clauses import (
+    CONSTANT_ROWS,
+    NULL,
+    Operand,
+    constant_rows,
+    has_subquery,
+    operand_of,
+)
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker_of
 from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select
 from pyrqlite._sql import tree
@@ -22,6 +29,8 @@ from pyrqlite._sql.splice import Edit, splice
 
 _TABLE_FUNCTIONS = ("json_each", "json_tree")
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
+# The reason for a dry run that a split of the write can save.
+ORDER_OF_ROWS = "its effect may depend on the order of rows"
 
 
 class Link(NamedTuple):
@@ -115,6 +124,8 @@ class Scans:
         self.target: Scan | None = None
         # A subquery may have another result if the rows are found in another order.
         self.depends_on_order = False
+        # It is an UPDATE ... FROM of constants, whose rows any SQLite changes in the order of the table.
+        self.has_one_order = False
         self._root = node
         self._scan_of: dict[ScopeEntry, Scan] = {}
         self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
@@ -191,9 +202,11 @@ class Scans:
         return sources
 
     def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
-        if write.limit or (isinstance(write, tree.Update) and write.from_):
-            raise NeedsServer("its effect may depend on the order of rows")
-        scan = self.target = Scan(self._layout(write.target.name.folded))
+        keys, has_from = _constant_keys(write), isinstance(write, tree.Update) and write.from_
+        if write.limit or (has_from and not keys):
+            raise NeedsServer(ORDER_OF_ROWS)
+        scan = self.target = Scan(self._layout(write.target.name.folded), keys)
+        self.has_one_order = bool(has_from)
         source = self._entry((write.target.alias or write.target.name).folded, scan)
         scope = Scope([source], outer)
         scope.add_terms(write.where, [source])
@@ -292,6 +305,19 @@ class Scans:
         for table in filter(None, tables):
             if table.rowid_column is None and any(map(table.is_rowid, names)):
                 raise NeedsServer(f"it uses the rowid of {table.name}, which is not a column")
+
+
+def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:
+    """Return the terms of a write of constants whose keys are in a VALUES; none for any other."""
+    match constant_rows(write):
+        case tree.Query(cores=[tree.Values(rows)]) if write.where:
+            references = write.where.walk(tree.Reference)
+            key = (e.name.folded for e in references if e.table and e.table.folded != CONSTANT_ROWS)
+            return {
+                name: [operand_of(row.items[place]) or NULL for row in rows]
+                for place, name in enumerate(key)
+            }
+    return {}
 
 
 def _constants(query: tree.Query) -> dict[str, Operand] | None:

@@ -84,8 +84,10 @@ class _Read:
         plan = prepared.completed
         assert type(plan) is ReadPlan
         self._access = access = plan.access_for(prepared.given)
-        # The commit validates it. FOR UPDATE prevents a lost update at READ COMMITTED too.
-        self._is_logged = log.is_serializable or prepared.original.locks
+        # FOR UPDATE and the query of a split write prevent a lost update at READ COMMITTED too.
+        self._is_for_update = prepared.original.locks or transaction.is_splitting
+        # The commit validates it.
+        self._is_logged = log.is_serializable or self._is_for_update
         # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
         self._seed = plan.seed if log.is_serializable else None
         self._cover: Cover | None = None
@@ -183,7 +185,7 @@ class _Read:
 
     def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
         prepared = self._prepared
-        if self._keys is not None and prepared.original.locks and not self._log.is_serializable:
+        if self._keys is not None and self._is_for_update and not self._log.is_serializable:
             raise NeedsServer("it locks rows that it does not find by their keys")
         outcome = yield from read_locally(self._transaction, prepared, self._access, options)
         if self._is_logged and not self._log.is_serializable:
@@ -298,7 +300,7 @@ class _Read:
         """Return whether all of its result is validated, even at READ COMMITTED."""
         prepared, access = self._prepared, self._access
         is_by_key = self._keys is None and access.read_set != access.wide
-        return prepared.original.locks or is_by_key or prepared.completed.shows_implicit_rowid
+        return self._is_for_update or is_by_key or prepared.completed.shows_implicit_rowid
 
     def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
         if self._is_logged and any(result.error for _, result in snapshot.answered):

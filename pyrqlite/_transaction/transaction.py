@@ -103,6 +103,8 @@ class Transaction:
         self._earlier_schema: Schema | None = None
         self._added_names: set[str] = set()
         self.dry_runs = DryRunCost()
+        # The query of a split write is running.
+        self.is_splitting = False
         # From its first `migration` block on.
         self.migration: Migration | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
@@ -326,6 +328,15 @@ class Transaction:
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
                 "Open a connection for each task"
             )
+
+    @contextmanager
+    def validating_reads(self) -> Iterator[None]:
+        """Have the commit validate the reads of a block even at READ COMMITTED: a write stores their rows."""
+        before, self.is_splitting = self.is_splitting, True
+        try:
+            yield
+        finally:
+            self.is_splitting = before
 
     def shows_one_state(self) -> bool:
         """Return whether each result is validated against the earlier ones before the program sees it.

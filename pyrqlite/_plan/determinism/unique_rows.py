@@ -296,7 +296,7 @@ class Rows:
             return known.has(cell, collation)
         if self._signature(value) in known.terms and self.collation(value) in ("BINARY", collation):
             return True
-        if any(call.over or _is_aggregate(call) for call in _own_calls(value)):
+        if any(call.over or is_aggregate(call) for call in own_calls(value)):
             return False
         for reference in self._free_references(value):
             cells = self._candidates(reference)
@@ -343,7 +343,7 @@ class Rows:
         if select is None or select.group:
             return False
         parts = filter(None, (*select.columns, select.having))
-        return any(_is_aggregate(call) for part in parts for call in _own_calls(part))
+        return any(is_aggregate(call) for part in parts for call in own_calls(part))
 
     def is_unique(self, terms: Sequence[tree.Expression], not_null: Iterable[Cell] = ()) -> bool:
         """Return whether no two of its rows agree in these terms."""
@@ -369,7 +369,7 @@ class Rows:
         of_group = self.known(identity)
         return all(self.is_same(each, known, self.collation(each)) for each in identity) and all(
             self.is_same(term, of_group, self.collation(term))
-            or any(map(_is_aggregate, _own_calls(term)))
+            or any(map(is_aggregate, own_calls(term)))
             for term in terms
         )
 
@@ -474,12 +474,13 @@ def _plain(value: object) -> object:
     return len(value) if isinstance(value, list) else isinstance(value, tree.Node) or value
 
 
-def _own_calls(node: tree.Node) -> Iterator[tree.Call]:
+def own_calls(node: tree.Node) -> Iterator[tree.Call]:
     """Yield the calls in a node, without those in subqueries."""
     inner = {call for query in node.walk(tree.Query) for call in query.walk(tree.Call)}
     return (call for call in node.walk(tree.Call) if call not in inner)
 
 
-def _is_aggregate(call: tree.Call) -> bool:
+def is_aggregate(call: tree.Call) -> bool:
+    """Return whether it is one of SQLite's aggregates, without a window."""
     is_extreme = call.function in ("min", "max") and len(call.arguments) == 1
     return call.over is None and (is_extreme or call.function in _AGGREGATES)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from pyrqlite._plan.cascades import writes_of
+from pyrqlite._plan.clauses import constant_rows
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
 from pyrqlite._plan.determinism.ties import depends_on_order, find_ties, has_limit
@@ -110,7 +111,7 @@ def _causes_in(write: tree.Write, triggers: Iterable[Trigger], schema: Schema) -
             if table:
                 yield from _of_defaults(write, table)
         case tree.Update():
-            if write.from_:
+            if write.from_ and not constant_rows(write):
                 yield _cause("from", target)
             if table and _moves_unique_values(write, table) and not is_found_by_key(write, schema):
                 yield _cause("steps", target)
@@ -168,7 +169,7 @@ def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
     query = insert.query
     if query is None or query.order or has_limit(query) or has_one_row(insert):
         return False  # if rows can tie, `find_ties` tells
-    return depends_on_order(insert, table)
+    return depends_on_order(insert, table) and not constant_rows(insert)
 
 
 def _moves_unique_values(update: tree.Update, table: Table) -> bool:

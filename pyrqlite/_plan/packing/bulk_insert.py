@@ -163,7 +163,7 @@ def pack(
     statements: list[list[Any]] = []
     size = 0
     for start in range(0, len(rows), _CHUNK_ROWS):
-        text, cells = _to_json(rows[start : start + _CHUNK_ROWS], packs_reals)
+        text, cells = to_json(rows[start : start + _CHUNK_ROWS], packs_reals)
         size += len(text)
         if size > limit:
             raise too_large(limit)
@@ -193,8 +193,8 @@ def _as_select(statement: Statement, cells: Sequence[str]) -> str:
     return splice(statement.text, edits)
 
 
-def _to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, list[str]]:
-    """Return the rows as JSON, and for each column the SQL that reads it."""
+def to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, list[str]]:
+    """Return the rows as JSON, and for each column the SQL that reads it from json_each. Raises NotPackable."""
     values: list[Any] = []
     for row in rows:  # zip(*rows) takes longer: it makes an iterator for each row
         values += row
