@@ -21,7 +21,7 @@ from pyrqlite._plan.clauses import (
     operand_of,
 )
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker_of
-from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select
+from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select, with_inner, without_parentheses
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
@@ -184,21 +184,21 @@ class Scans:
             self._visit(clause, None)
 
     def _select(self, select: tree.Select, outer: Scope | None) -> list[ScopeEntry]:
-        entries = select.from_.sources if select.from_ else []
-        sources = [self._source(entry.relation, entry.alias) for entry in entries]
-        scope = scope_of_select(select, sources, outer)
+        entries = without_parentheses(select.from_)
+        found = {each: self._source(each.relation, each.alias) for each in with_inner(entries)}
+        scope = scope_of_select(select, entries, found, outer)
+        sources = [*found.values()]
         self._join(sources)
         if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
             self._add_condition(sources[0], select.where, scope)
-        inner: list[tree.Node | None] = [
-            each for each in select.children() if each is not select.from_
-        ]
-        for entry in entries:
-            inner.append(entry.on)
-            if isinstance(entry.relation, tree.Table):
-                inner.append(entry.relation.arguments)
-        for node in filter(None, inner):
-            self._visit(node, scope)
+        for node in select.children():
+            if node is not select.from_:
+                self._visit(node, scope)
+        for entry in found:
+            arguments = entry.relation.arguments if isinstance(entry.relation, tree.Table) else None
+            for node in filter(None, (entry.on, arguments)):
+                # Inside of parentheses, names may mean other columns.
+                self._visit(node, scope if entry in entries else None)
         return sources
 
     def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
@@ -219,7 +219,7 @@ class Scans:
         self, relation: tree.Table | tree.Subquery | tree.From, alias: tree.Name | None
     ) -> ScopeEntry:
         if isinstance(relation, tree.From):
-            raise NeedsServer("it has a join in parentheses")
+            return ScopeEntry(alias.folded if alias else "")  # its tables are entries of their own
         if isinstance(relation, tree.Subquery):
             self._query(relation.query, None, is_set=True)
             return ScopeEntry(alias.folded if alias else "", constants=_constants(relation.query))

@@ -7,7 +7,7 @@ understood gives no term, which leaves too many rows and never too few.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from pyrqlite._plan.clauses import Operand, operand_of
@@ -112,20 +112,62 @@ def _equalities(
                 yield operand, items, True
 
 
+def without_parentheses(join: tree.From | None) -> list[tree.Source]:
+    """Return the entries of a FROM clause, without the parentheses that mean nothing to SQLite.
+
+    Those are the ones around the first entries, unless they have an alias, and the ones around a single table.
+    """
+    entries: list[tree.Source] = []
+    for entry in join.sources if join else ():
+        if not isinstance(entry.relation, tree.From):
+            entries.append(entry)
+            continue
+        inner = without_parentheses(entry.relation)
+        if not (entries or entry.alias):
+            entries += inner
+        elif len(inner) == 1 and inner[0].alias is None:
+            entries.append(replace(entry, relation=inner[0].relation))
+        else:
+            entries.append(replace(entry, relation=tree.From(inner)))
+    return entries
+
+
+def with_inner(entries: Iterable[tree.Source]) -> Iterator[tree.Source]:
+    """Yield entries of FROM, and after a join in parentheses those inside it."""
+    for entry in entries:
+        yield entry
+        if isinstance(entry.relation, tree.From):
+            yield from with_inner(entry.relation.sources)
+
+
 def scope_of_select(
-    select: tree.Select, sources: Sequence[ScopeEntry], outer: Scope | None = None
+    select: tree.Select,
+    entries: Sequence[tree.Source],
+    sources: Mapping[tree.Source, ScopeEntry],
+    outer: Scope | None = None,
 ) -> Scope:
-    """Return the scope of a SELECT, and give their terms to the `sources`: one for each entry of its FROM."""
-    entries = select.from_.sources if select.from_ else []
-    if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in entries):
+    """Return the scope of a SELECT with these entries of FROM, and give the `sources` of `with_inner` their terms."""
+    if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in sources):
         return Scope([ScopeEntry("")])
+    if any(isinstance(each.relation, tree.From) and len(each.relation.sources) == 1 for each in sources):
+        return Scope([ScopeEntry("")])  # a table with two aliases
     columns = (each for each in select.columns if isinstance(each, tree.ResultColumn))
-    scope = Scope(sources, outer, frozenset(each.alias.folded for each in columns if each.alias))
-    scope.add_terms(select.where, sources)
-    for entry, source in zip(entries, sources, strict=True):
-        # The ON of a LEFT JOIN removes no rows of the tables before it.
-        scope.add_terms(entry.on, [source] if "LEFT" in entry.join else sources)
+    aliases = frozenset(each.alias.folded for each in columns if each.alias)
+    scope = Scope([*sources.values()], outer, aliases)
+    scope.add_terms(select.where, scope.sources)
+    _add_terms_of_joins(scope, entries, sources)
     return scope
+
+
+def _add_terms_of_joins(
+    scope: Scope, entries: Sequence[tree.Source], sources: Mapping[tree.Source, ScopeEntry]
+) -> None:
+    for entry in entries:
+        own = [sources[each] for each in with_inner([entry])]
+        # The ON of a LEFT JOIN removes no rows of the tables before it.
+        scope.add_terms(entry.on, own if "LEFT" in entry.join else scope.sources)
+        if isinstance(entry.relation, tree.From):  # it does not see the tables beside it
+            _add_terms_of_joins(Scope(own), entry.relation.sources, sources)
 
 
 def own_entries(node: tree.Node, schema: Schema) -> list[ScopeEntry]:
@@ -136,7 +178,8 @@ def own_entries(node: tree.Node, schema: Schema) -> list[ScopeEntry]:
     match node:
         case tree.Query(with_=None, select=tree.Select(from_=tree.From(entries)) as select):
             sources = [_entry(each.relation, each.alias, schema) for each in entries]
-            scope_of_select(select, sources)
+            unknown = {each: ScopeEntry("") for each in with_inner(entries)}
+            scope_of_select(select, entries, unknown | dict(zip(entries, sources, strict=True)))
             return sources
         case tree.Update(target=target) | tree.Delete(target=target):
             sources = [_entry(target, target.alias, schema)]
