@@ -18,6 +18,7 @@ from pyrqlite._compat.cursor import Cursor
 from pyrqlite._compat.functions import Function, Functions
 from pyrqlite._compat.interrupts import Interrupts
 from pyrqlite._compat.paths import DatabaseName, open_target
+from pyrqlite._compat.placeholder import check_placeholder
 from pyrqlite._compat.sandbox_run import Sandboxes
 from pyrqlite._compat.standard import OfDriver, StandardConnection, init_connection
 from pyrqlite._compat.total_changes import TotalChanges
@@ -90,6 +91,8 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
                 "autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL"
             )
         target = open_target(database, uri)
+        if target.path is not None:
+            check_placeholder(target.path)
         options = {"password": target.password, **options}
         if autocommit != LEGACY_TRANSACTION_CONTROL:
             isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either

@@ -12,7 +12,7 @@ import sqlite3
 from typing import Any
 
 from pyrqlite._compat import facade
-from pyrqlite._compat.paths import DatabaseName, Route, redirected_path, routes
+from pyrqlite._compat.paths import DatabaseName, FileState, Route, redirected_path, routes
 from pyrqlite._compat.standard import StandardConnection, StandardCursor, standard_connect
 from pyrqlite.errors import hides_locals
 
@@ -25,8 +25,8 @@ _PLACE_OF_FACTORY = 4  # among the arguments after the database
 def inherit() -> None:
     """Take the routes of the parent process."""
     passwords = json.loads(os.environ.get(PASSWORDS, "{}"))
-    for path, (url, marker) in json.loads(os.environ[VARIABLE]).items():
-        routes[path] = Route(url, passwords.get(path), marker)
+    for path, (url, marker, state) in json.loads(os.environ[VARIABLE]).items():
+        routes[path] = Route(url, passwords.get(path), marker, FileState(*state))
     patch()
 
 

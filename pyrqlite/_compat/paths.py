@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from contextlib import suppress
 from typing import NamedTuple
 
 from pyrqlite.errors import OperationalError
@@ -13,12 +12,22 @@ DatabaseName = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 Password = str | Callable[[], str] | None
 
 
+class FileState(NamedTuple):
+    """What tells a file from another one at its path."""
+
+    inode: int
+    size: int
+    modified: int  # in nanoseconds
+    checksum: int  # of its first bytes
+
+
 class Route(NamedTuple):
     """Where a redirected file is."""
 
     url: str  # without a password
     password: Password
-    marker: str  # a file that the first process to open it deletes
+    marker: str  # a file in which the processes that open it note its state
+    state: FileState  # as far as this process knows
 
 
 # By the real paths of the files.
@@ -58,23 +67,14 @@ def open_target(database: DatabaseName, uri: bool) -> Target:
     path, options = _split_uri(name) if is_uri else (name.removeprefix("file:"), {})
     is_read_only = options.get("mode") == "ro" or options.get("immutable") == "1"
     if redirected is not None:
-        url, password, marker = routes[redirected]
-        with suppress(OSError):  # it is gone, or the program has become another user
-            os.remove(marker)
-        make_placeholder(redirected)
-        return Target(url, is_read_only, redirected, password)
+        route = routes[redirected]
+        return Target(route.url, is_read_only, redirected, route.password)
     if options.get("mode") == "memory" or path == ":memory:":
         name = path.removeprefix(":memory:") or "shared"
         return Target(f":memory:{name}" if options.get("cache") == "shared" else ":memory:")
     if options.get("mode") in ("ro", "rw") and not os.path.exists(path):
         raise OperationalError("unable to open database file")
     return Target(f"file:{path}", is_read_only)
-
-
-def make_placeholder(path: str) -> None:
-    """Make an empty file if there is none, as SQLite does: programs ask whether their database exists."""
-    with suppress(OSError), open(path, "x"):  # it exists, or the folder is not ours
-        pass
 
 
 def _split_uri(name: str) -> tuple[str, dict[str, str]]:

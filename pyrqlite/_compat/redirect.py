@@ -18,16 +18,17 @@ from typing import Any, Self
 
 import pyrqlite
 from pyrqlite._compat.patch import PASSWORDS, VARIABLE, patch
-from pyrqlite._compat.paths import (
-    DatabaseName,
-    Password,
-    Route,
+from pyrqlite._compat.paths import DatabaseName, Password, Route, redirected_path, routes
+from pyrqlite._compat.placeholder import (
+    cluster_has_tables,
+    has_content,
+    hold,
+    is_unchanged,
     make_placeholder,
-    redirected_path,
-    routes,
+    may_have_data,
+    noted_state,
+    state_of,
 )
-from pyrqlite._database.replica.wait import schema_if_cut_off
-from pyrqlite._sql.schema import of_user
 from pyrqlite.errors import InterfaceError, OperationalError, hides_locals
 from pyrqlite.options import split_password
 
@@ -58,24 +59,25 @@ class Redirection:
                 raise InterfaceError(f"{self._path} is redirected: give replica another path")
             scheme = connection.options.scheme
             cluster = f"{scheme}://{','.join(node.netloc for node in connection.options.nodes())}"
-            _check_data(self._path, connection, cluster)
-        self._version = _version_of(self._path)
-        descriptor, self._marker = tempfile.mkstemp(prefix="pyrqlite-")
+            is_new_here = _prepare_file(self._path, connection, cluster)
+        descriptor, marker = tempfile.mkstemp(prefix="pyrqlite-")
         os.close(descriptor)
-        routes[self._path] = Route(url, password_in_url or password, self._marker)
+        routes[self._path] = Route(url, password_in_url or password, marker, state_of(self._path))
+        hold(self._path, routes[self._path].state)
         _publish()
         self._owner = os.getpid()
         # It must not end there: other exit handlers may run later, and would write to the file.
         atexit.register(self._report_in_owner)
-        _say(f"{self._path} is redirected to {cluster}")
+        remark = ", which has tables already" if is_new_here else ""
+        _say(f"{self._path} is redirected to {cluster}{remark}")
 
     def close(self) -> None:
         """End the redirection; open connections stay on the cluster. Warn if nobody has opened the path."""
         atexit.unregister(self._report_in_owner)
         if os.getpid() == self._owner:
+            self.report()
             del routes[self._path]
             _publish()
-            self.report()
             self._owner = None
 
     def _report_in_owner(self) -> None:
@@ -89,16 +91,26 @@ class Redirection:
         """
         if self._owner is None:
             return
-        with suppress(FileNotFoundError):
-            os.remove(self._marker)
+        route = routes[self._path]
+        noted, has_marker = noted_state(route), os.path.exists(route.marker)
+        with suppress(OSError):  # it is gone, or the program has become another user
+            os.remove(route.marker)
+        if has_marker and noted is None:
             _say(
                 f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
                 "cluster: check the path"
             )
-        if _version_of(self._path) != self._version:
+        if is_unchanged(self._path, known := noted or route.state):
+            return
+        if may_have_data(self._path):
             _say(
                 f"warning: {self._path} has changed, so some data may not be on the cluster: another library "
                 "than sqlite3 has written it, or ATTACH, or a process without this environment"
+            )
+        elif known.size:
+            _say(
+                f"warning: {self._path} was deleted or replaced, but the cluster has kept its data: the next "
+                "start goes on with that"
             )
 
     def __enter__(self) -> Self:
@@ -112,27 +124,23 @@ def _say(message: str) -> None:
     print(f"pyrqlite: {message}", file=sys.stderr, flush=True)
 
 
-def _version_of(path: str) -> tuple[int, int] | None:
-    """Return what a write to the file changes; None if it is empty or missing."""
-    with suppress(OSError):
-        if (status := os.stat(path)).st_size:
-            return status.st_size, status.st_mtime_ns
-    return None
+def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> bool:
+    """Give a cluster with tables its placeholder. Return whether there was none.
 
-
-def _check_data(path: str, connection: pyrqlite.Connection, cluster: str) -> None:
-    """Raise OperationalError if the program would begin anew, although its file has data."""
+    Raises OperationalError if the program would begin anew, although its file has data.
+    """
     from pyrqlite.admin._move.files import has_tables
-    from pyrqlite.admin._move.preflight import existing_tables
 
-    stored = connection.run(schema_if_cut_off(connection.session))
-    if (stored and of_user(stored.objects)) or existing_tables(connection):
+    if cluster_has_tables(connection):
+        is_missing = not has_content(path)
         make_placeholder(path)
-    elif _version_of(path) and has_tables(path):
+        return is_missing
+    if may_have_data(path) and has_tables(path):
         raise OperationalError(
             f"{path} has data, and the cluster has none. Move it in first: "
             f"pyrqlite load {cluster} {shlex.quote(path)}"
         )
+    return False
 
 
 def _publish() -> None:
@@ -142,10 +150,10 @@ def _publish() -> None:
         each for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each != _STARTUP
     ]
     folders = ([_STARTUP] if routes else []) + ([] if others == [""] else others)
-    places = {path: (route.url, route.marker) for path, route in routes.items()}
+    places = {path: (route.url, route.marker, route.state) for path, route in routes.items()}
     passwords = {
         path: password() if callable(password) else password
-        for path, (_, password, _) in routes.items()
+        for path, (_, password, *_) in routes.items()
         if password is not None
     }
     for name, value in (

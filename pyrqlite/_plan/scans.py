@@ -21,7 +21,15 @@ from pyrqlite._plan.clauses import (
     operand_of,
 )
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker_of
-from pyrqlite._plan.terms import Scope, ScopeEntry, Term, compare_alike, scope_of_select, with_inner, without_parentheses
+from pyrqlite._plan.terms import (
+    Scope,
+    ScopeEntry,
+    Term,
+    compare_alike,
+    scope_of_select,
+    with_inner,
+    without_parentheses,
+)
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table

@@ -146,10 +146,12 @@ def scope_of_select(
     sources: Mapping[tree.Source, ScopeEntry],
     outer: Scope | None = None,
 ) -> Scope:
-    """Return the scope of a SELECT with these entries of FROM, and give the `sources` of `with_inner` their terms."""
+    """Return the scope of a SELECT with these entries, and give terms to the `sources`: those of `with_inner`."""
     if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in sources):
         return Scope([ScopeEntry("")])
-    if any(isinstance(each.relation, tree.From) and len(each.relation.sources) == 1 for each in sources):
+    if any(
+        isinstance(each.relation, tree.From) and len(each.relation.sources) == 1 for each in sources
+    ):
         return Scope([ScopeEntry("")])  # a table with two aliases
     columns = (each for each in select.columns if isinstance(each, tree.ResultColumn))
     aliases = frozenset(each.alias.folded for each in columns if each.alias)

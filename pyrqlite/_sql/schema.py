@@ -22,6 +22,8 @@ N = TypeVar("N", bound=tree.Node)
 
 # What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
 INTERNAL_PREFIX = "_pyrqlite_"
+# The application_id of the file that stands at a redirected path, and has no data.
+PLACEHOLDER_ID = int.from_bytes(b"pyrq")
 ROWID_NAMES = ("rowid", "_rowid_", "oid")
 _MOST_PLANS = 2048
 _AFFINITIES = (

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from pyrqlite._plan.dumps import filled_before_parents
+from pyrqlite._sql.schema import PLACEHOLDER_ID
 from pyrqlite._sql.script_file import ScriptFile, check_script, outline
 from pyrqlite._transport.io import PIECE, LocalFailure
 from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size, is_sqlite
@@ -317,6 +318,11 @@ def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
         raise ProgrammingError(f"{name} is empty")
     if not is_sqlite(head):
         return SourceFile(file, name, size, _inspect_script(file, name))
+    if int.from_bytes(head[68:72]) == PLACEHOLDER_ID:
+        raise ProgrammingError(
+            f"{name} is the placeholder of a redirected file, and has no data: make backups with "
+            "`pyrqlite backup`. Nothing was sent."
+        )
     wanted = database_size(head)
     if wanted is None or wanted > size:
         raise ProgrammingError(

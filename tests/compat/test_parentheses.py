@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -16,7 +17,7 @@ NARROW = [
     "((customer)) AS c WHERE c.id = '9d'",
     "(customer c) WHERE c.id = '9d'",
     "(customer JOIN sale ON customer = id) WHERE id = '02bc'",
-    "(customer c JOIN sale ON customer = id) LEFT JOIN customer d ON d.id = customer WHERE c.id = '02bc'",
+    "(sale JOIN customer c ON customer = c.id) LEFT JOIN customer d ON d.id = c.id WHERE c.id = '02bc'",
     "customer LEFT JOIN (sale) s ON s.customer = id WHERE id = '02bc'",
     "customer c LEFT JOIN (sale JOIN customer d ON d.id = customer) ON customer = c.id WHERE c.id = '02bc'",
 ]
@@ -52,12 +53,13 @@ def test_a_query_with_a_function(compare: Compare, monkeypatch: pytest.MonkeyPat
         check(sources)
 
 
-@pytest.mark.parametrize("sources", [*NARROW, *WIDE])
 def test_a_query_after_a_write_needs_no_dry_run(
-    connection: sqlite3.Connection, compare: Compare, sources: str
+    connection: sqlite3.Connection, compare: Compare
 ) -> None:
-    compare(lambda each: each.execute("UPDATE sale SET price = 2 WHERE customer = '02bc'"))
-    compare(lambda each: each.execute("UPDATE customer SET secret = '' WHERE id = '9d'"))
     sent = counting(connection)
-    assert compare(lambda each: count(each, sources)) > [(0,)]
+    for sources in (*NARROW, *WIDE):
+        compare(lambda each: each.execute("UPDATE sale SET price = 2 WHERE customer = '02bc'"))
+        compare(lambda each: each.execute("UPDATE customer SET secret = '' WHERE id = '9d'"))
+        assert compare(partial(count, sources=sources)) > [(0,)]
+        compare(lambda each: each.rollback())
     assert "/db/request" not in sent.paths

@@ -83,7 +83,7 @@ def test_a_program_and_its_children(server: RunningServer) -> None:
     assert (done.returncode, done.stdout) == (7, "['t'] ['--database', '--']\n"), done.stderr
     assert done.stderr == f"pyrqlite: {Path('app.db').resolve()} is redirected to {server.url}\n"
     assert on_cluster(server, "SELECT a FROM t") == [("aiosqlite",), ("spawn",), ("fork",)]
-    assert Path("app.db").read_bytes() == b""
+    assert b"placeholder" in Path("app.db").read_bytes()
     assert b"in_file" in Path("other.db").read_bytes()
 
 
@@ -170,7 +170,7 @@ def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: Runn
     done = run(embedded_server.url, "sh", "-c", only_first, WRITE)
     assert done.returncode == 1
     assert "install it in the environment of the program" in done.stderr
-    assert not Path("app.db").exists() or not Path("app.db").read_bytes()
+    assert not Path("app.db").exists() or b"placeholder" in Path("app.db").read_bytes()
 
 
 def test_a_program_that_redirects_itself(server: RunningServer) -> None:
@@ -190,7 +190,7 @@ def test_a_program_that_redirects_itself(server: RunningServer) -> None:
     done = subprocess.run([sys.executable, "program.py"], capture_output=True, text=True)
     assert (done.returncode, len(done.stderr.splitlines())) == (0, 1), done.stderr
     assert on_cluster(server, "SELECT a FROM t") == [(1,), (1,)]
-    assert Path("app.db").read_bytes() == b""
+    assert b"placeholder" in Path("app.db").read_bytes()
 
 
 def test_a_first_statement_while_python_ends(embedded_server: RunningServer) -> None:
@@ -259,7 +259,7 @@ def test_subclasses_that_name_their_base_class(server: RunningServer, name: str)
             assert Eager(plain).execute("SELECT a FROM t") == [(1,)]
             assert (own.isolation_level, type(plain)) == (None, sqlite3.Connection)
             assert isinstance(plain.execute("SELECT 1"), sqlite3.Cursor)
-    assert bool(Path(name).read_bytes()) == (name == "file.db")
+    assert (b"placeholder" in Path(name).read_bytes()) == (name == "app.db")
 
 
 def test_backups_between_a_file_and_the_cluster(server: RunningServer) -> None:

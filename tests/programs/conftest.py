@@ -188,7 +188,7 @@ class Comparison:
         site = Site(self.folder / "on-cluster", file, cluster)
         assert self._run(scenario, site) == expected
         assert [node.running for node in cluster.nodes].count(False) == 1
-        assert (site.folder / file).stat().st_size == 0
+        assert b"placeholder_of_pyrqlite" in (site.folder / file).read_bytes()
         return expected
 
     def _run(self, scenario: Callable[[Site], T], site: Site) -> T:
