@@ -12,7 +12,7 @@ from pyrqlite._database.versions import CLOCK, TAKE_LOCK, time_in
 from pyrqlite._plan.driver_tables import VERSIONS
 from pyrqlite._plan.packing.returning import PREAMBLE
 from pyrqlite._protocol import without_foreign_keys
-from pyrqlite._protocol.chains import until_error
+from pyrqlite._protocol.chains import RECURSION_OFF, RECURSION_ON, until_error
 from pyrqlite._protocol.endpoints import REQUEST, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, item
 from pyrqlite._sql.pragma import is_pragma
@@ -43,19 +43,24 @@ def dry_run(
     items: Sequence[Item],
     *,
     has_keys_off: bool = False,
+    has_recursion: bool = False,
     ends_at_error: bool = True,
 ) -> Flow[DryRun]:
-    """Run `items` on the leader, and roll them back. If it `has_keys_off`, foreign keys are not enforced."""
+    """Run `items` on the leader, and roll them back.
+
+    If it `has_keys_off`, foreign keys are not enforced. If it `has_recursion`, triggers are recursive.
+    """
+    endpoint = REQUEST._replace(has_keys_off=has_keys_off, has_recursion=has_recursion)
     return retry_missing_table(
-        session, VERSIONS, lambda: _dry_run(session, items, has_keys_off, ends_at_error)
+        session, VERSIONS, lambda: _dry_run(session, items, endpoint, ends_at_error)
     )
 
 
 def _dry_run(
-    session: Session, items: Sequence[Item], has_keys_off: bool, ends_at_error: bool
+    session: Session, items: Sequence[Item], endpoint: Endpoint, ends_at_error: bool
 ) -> Flow[DryRun]:
-    # rqlite's own transactions end at an error, and cannot turn foreign keys off.
-    has_own_begin = has_keys_off or not ends_at_error
+    # rqlite's own transactions end at an error, so they cannot undo a setting.
+    has_own_begin = endpoint.has_keys_off or endpoint.has_recursion or not ends_at_error
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
     request = SqlRequest()
     request.add(TAKE_LOCK)
@@ -64,9 +69,9 @@ def _dry_run(
         request.add(_KEEP_IN_MEMORY)
     own = request.extend(map(_keep_from_rewriter, items) if is_parsed else items)
     abort = request.add(item("SELECT json_extract('{}', ?)", [_ABORT]))  # it always fails
-    endpoint = REQUEST._replace(is_parsed=is_parsed, is_transaction=not has_own_begin)
+    endpoint = endpoint._replace(is_parsed=is_parsed, is_transaction=not has_own_begin)
     if has_own_begin:
-        results = yield from _send_with_own_begin(session, request.items, endpoint, has_keys_off)
+        results = yield from _send_with_own_begin(session, request.items, endpoint)
         if ends_at_error:
             results = until_error(results)
     else:
@@ -87,16 +92,21 @@ def _dry_run(
 
 
 def _send_with_own_begin(
-    session: Session, items: Sequence[Item], endpoint: Endpoint, has_keys_off: bool
+    session: Session, items: Sequence[Item], endpoint: Endpoint
 ) -> Flow[list[Result]]:
     """Return the results of all statements, also of those after an error."""
-    if has_keys_off:
+    if endpoint.has_keys_off:
         sent = without_foreign_keys.dry_run_request(items)
     else:
         sent = [*without_foreign_keys.in_transaction(items), "ROLLBACK"]
+    if endpoint.has_recursion:
+        sent = [RECURSION_ON, *sent, RECURSION_OFF]
     # The embedded server refuses the PRAGMA, which must not end the dry run.
     _, *results = (yield from send_repeatable(session, [_KEEP_IN_MEMORY, *sent], endpoint)).results
-    if has_keys_off:
+    if endpoint.has_recursion:
+        turned_on, *results, _ = results
+        turned_on.check()
+    if endpoint.has_keys_off:
         return without_foreign_keys.dry_run_answer(Answer(results)).results
     return results[1::2]
 

@@ -172,11 +172,15 @@ def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema
     return known if found.objects == known.objects else found  # nodes count versions differently
 
 
-def schema_after(session: Session, items: Sequence[Item], *, has_keys_off: bool) -> Flow[Schema]:
+def schema_after(
+    session: Session, items: Sequence[Item], *, has_keys_off: bool, has_recursion: bool
+) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
     request, changes = SqlRequest(), Changes(session.database.schema_cache.schema)
     given, described = request.extend(items), request.add(changes.item)
-    results = (yield from dry_run(session, request.items, has_keys_off=has_keys_off)).results
+    _, results = yield from dry_run(
+        session, request.items, has_keys_off=has_keys_off, has_recursion=has_recursion
+    )
     error = first_error(results[given])
     if error is not None:
         raise error

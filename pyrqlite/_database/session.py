@@ -58,8 +58,9 @@ class CallOptions:
     freeze: bool = True
     # If not 0, the result is a stream, with at most so many rows in a batch.
     batch_rows: int = 0
-    # The server has to turn foreign keys off for this write.
+    # The server has to turn foreign keys off for this write, or recursive triggers on.
     has_keys_off: bool = False
+    has_recursion: bool = False
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the file of a local node may answer.

@@ -48,7 +48,7 @@ from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS
 from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.regions import SCHEMA, Region
-from pyrqlite._plan.settings import refuse_other_effect
+from pyrqlite._plan.settings import RECURSION, may_recurse, refuse_other_effect, with_recursion
 from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql.ddl import no_effect_query
@@ -61,7 +61,7 @@ _MISSING = ("no such column", "has no column named", "no such table")
 
 
 class KeysOffError(Exception):
-    """A write with RETURNING needs foreign keys off: nothing was applied."""
+    """A write with RETURNING needs foreign keys off, or recursive triggers: nothing was applied."""
 
 
 def write(
@@ -69,7 +69,7 @@ def write(
 ) -> Flow[Outcome]:
     """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none.
 
-    Raises KeysOffError if it has RETURNING and needs foreign keys off: only a transaction can do both.
+    Raises KeysOffError if it has RETURNING and needs a setting of the server: only a transaction can do both.
     """
     if not rows:
         return Outcome(rowcount=0)
@@ -78,13 +78,20 @@ def write(
         try:
             cache = database.schema_cache
             schema = cache.schema if cache.is_fresh() else (yield from current_schema(session))
-            plan = WritePlan.of(statement, schema)
-            plain = plan.without_returning if statement.has_returning else plan
-            if session.state.foreign_keys is False and may_use_keys([statement], schema):
-                if plain is None and not options.queue:
-                    raise KeysOffError
+            planned = schema
+            if RECURSION in session.state.settings and may_recurse(statement, schema):
+                planned, options = with_recursion(schema), options.replace(has_recursion=True)
+            if session.state.foreign_keys is False and may_use_keys([statement], planned):
                 options = options.replace(has_keys_off=True)
-            outcome = yield from _attempt(session, plain or plan, rows, options)
+            plan = WritePlan.of(statement, planned)
+            plain = plan.without_returning if statement.has_returning else plan
+            if (
+                plain is None
+                and (options.has_keys_off or options.has_recursion)
+                and not options.queue
+            ):
+                raise KeysOffError
+            outcome = yield from _attempt(session, plain or plan, schema, rows, options)
         except KeyTakenError as taken:
             database.row_keys.clear()
             failure = taken.error
@@ -111,8 +118,10 @@ def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
     outcome.rows = [(outcome.lastrowid,) * len(columns)] if outcome.rowcount else []
 
 
-def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions) -> Flow[Outcome]:
-    """Apply a write as the cached schema demands."""
+def _attempt(
+    session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Apply a write as the cached `schema` demands."""
     if session.state.settings:  # this may be a newer schema than the one that was checked
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
     is_queued = options.queue
@@ -138,7 +147,7 @@ def _attempt(session: Session, plan: WritePlan, rows: Rows, options: CallOptions
     endpoint = EXECUTE_RETURNING if returns_rows else EXECUTE
     try:
         answer = yield from send_with_versions(
-            session, batch.items, options, access, plan.schema, form, endpoint
+            session, batch.items, options, access, schema, form, endpoint
         )
         results = answer.results
         if returns_rows and session.options.exactly_once:
@@ -240,7 +249,7 @@ def send_with_versions(
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
-    if options.has_keys_off or options.queue or not options.freeze:
+    if options.has_keys_off or options.has_recursion or options.queue or not options.freeze:
         endpoint = _with_options(endpoint, options)
     time, timeout = session.database.schema_cache.time_of(schema), options.timeout
     if options.queue:
@@ -275,8 +284,14 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
             "foreign keys cannot be off for a write with `queue` or without `freeze`: "
             "execute PRAGMA foreign_keys = ON"
         )
+    if options.has_recursion and (options.queue or not options.freeze):
+        raise NotSupportedError(
+            "triggers cannot be recursive for a write with `queue` or without `freeze`: "
+            "execute PRAGMA recursive_triggers = OFF"
+        )
     return endpoint._replace(
         has_keys_off=options.has_keys_off,
+        has_recursion=options.has_recursion,
         is_rewritten=not options.freeze,
         is_queued=bool(options.queue),
         waits=bool(options.queue and options.wait),

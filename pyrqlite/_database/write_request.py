@@ -26,7 +26,7 @@ from pyrqlite._database.session import Session, send_statements
 from pyrqlite._plan.counts import set_rowid
 from pyrqlite._plan.definitions import Fingerprint
 from pyrqlite._plan.regions import EVERYTHING, SCHEMA, Region
-from pyrqlite._protocol.chains import KEYS_OFF, PLAIN, Chain
+from pyrqlite._protocol.chains import KEYS_OFF, PLAIN, Chain, chain_of
 from pyrqlite._protocol.endpoints import EXECUTE, Endpoint
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
 from pyrqlite._sql.schema import Schema
@@ -104,6 +104,7 @@ class WriteRequest:
     kind: Hashable = None
     _head: Sequence[Any] = ()
     _closing: Sequence[Item] = ()
+    _chain: Chain | None = None
 
     def send(self) -> Flow[Answer]:
         """Send it once. The answer is for `results_in`."""
@@ -126,21 +127,23 @@ class WriteRequest:
         sent += self.items
         sent += closing
         sent += self.notes
-        if endpoint.has_keys_off:
-            endpoint, sent = EXECUTE, KEYS_OFF.items([sent])
+        self._chain = chain = chain_of(endpoint)
+        if chain is not None:
+            endpoint, sent = EXECUTE, chain.items([sent])
         return send_statements(session, endpoint, sent, self.timeout, _WRITE, share)
 
     def _may_join(self) -> bool:
         # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
+        endpoint = self.endpoint
         return self.form.joins and not (
-            self.endpoint.is_rewritten or self.session.options.is_embedded
+            endpoint.is_rewritten or endpoint.has_recursion or self.session.options.is_embedded
         )
 
     def results_in(self, answer: Answer) -> list[Result]:
         """Return the results from that of the key to the first error. If an earlier one has failed, only that."""
         results, head = answer.results, self._head
-        if self.endpoint.has_keys_off:
-            results = KEYS_OFF.results(results)
+        if self._chain is not None:
+            results = self._chain.results(results)
         if len(results) <= len(head):
             database_name.raise_other_name(self.session, results)
             return results[-1:]

@@ -35,7 +35,14 @@ from pyrqlite._plan.driver_tables import ROW_KEYS
 from pyrqlite._plan.dumps import filled_before_parents
 from pyrqlite._plan.key_uses import may_use_keys
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
-from pyrqlite._plan.settings import depends_on_settings, refuse_other_effect
+from pyrqlite._plan.settings import (
+    RECURSION,
+    depends_on_settings,
+    may_recurse,
+    mixed_recursion,
+    refuse_other_effect,
+    with_recursion,
+)
 from pyrqlite._plan.syntax import may_insert_into
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
@@ -199,7 +206,8 @@ def write_script(
     )
     for _ in range(MOST_PREPARATIONS):
         stored = (yield from current_schema(session)) if needs_schema else None
-        if stored and session.state.foreign_keys is False and may_use_keys(statements, stored):
+        planned = with_recursion(stored) if any(RECURSION in own for own in settings) else stored
+        if stored and session.state.foreign_keys is False and may_use_keys(statements, planned):
             options = options.replace(has_keys_off=True)  # a newer schema may need that
         try:
             return (yield from _attempt(session, statements, settings, options, stored))
@@ -221,9 +229,12 @@ def _attempt(
     items: list[Item] = [*state.lead]
     defined: set[str] = set()  # all names in the DDL so far
     schema: Schema | None = None  # after that DDL, once a statement has needed it
+    has_setting = any(RECURSION in own for own in settings)
+    recursions: set[bool] = set()  # the settings of the writes for which it matters
 
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
         is_checked, chooses_rows = depends_on_settings(statement, own), may_choose_rows(statement)
+        is_checked |= has_setting and statement.kind is StatementKind.WRITE
         # The cached schema lacks the DEFAULTs, keys, triggers and foreign keys of that DDL.
         if (
             defined
@@ -235,18 +246,26 @@ def _attempt(
             )
         ):
             schema = known and (
-                yield from schema_after(session, items, has_keys_off=options.has_keys_off)
+                yield from schema_after(
+                    session,
+                    items,
+                    has_keys_off=options.has_keys_off,
+                    has_recursion=options.has_recursion,
+                )
             )
         if is_checked:
             refuse_other_effect(statement, schema or known, own)
         current = schema or known
+        if has_setting and may_recurse(statement, current) and _recurses(own, recursions):
+            current, options = with_recursion(current), options.replace(has_recursion=True)
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
         if statement.kind is not StatementKind.WRITE and not chooses_rows:
             current = schema
         if known is not None:
-            used |= used_names(statement, known, frozenset())
+            reached = with_recursion(known) if options.has_recursion else None
+            used |= used_names(statement, reached or known, frozenset())
         planned = _plan_with_keys(statement, current, is_after_ddl=bool(defined))
         prepared = prepare(session, planned, [()], options, state=state.values)
         cached = session.database.schema_cache.schema
@@ -276,6 +295,14 @@ def _attempt(
         raise
     yield from expire_after_ddl(session)
     return Outcome()
+
+
+def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
+    """Return whether triggers are recursive for a write, and add that to what holds for the earlier ones."""
+    earlier.add(RECURSION in settings)
+    if len(earlier) > 1:
+        raise mixed_recursion()
+    return RECURSION in settings
 
 
 def _plan_with_keys(

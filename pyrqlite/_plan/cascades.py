@@ -20,7 +20,7 @@ class Change(NamedTuple):
     event: str  # INSERT, UPDATE, DELETE
     resolution: str = ""  # it overrides those of constraints, and of the writes in its triggers
     columns: frozenset[str] | None = None  # that an UPDATE sets; None for any
-    fires_triggers: bool = True  # the deletions of REPLACE do not
+    fires_triggers: bool = True  # the deletions of REPLACE do so only with recursive triggers
 
     def may_set(self, columns: Iterable[str]) -> bool:
         """Return whether it may give a value to one of these columns."""
@@ -73,7 +73,8 @@ def _caused_by(schema: Schema, change: Change) -> Iterator[Change]:
         for write in writes_of(trigger):
             yield from changes_of(write, change.resolution)
     if may_replace(schema, change):
-        yield Change(change.table, "DELETE", fires_triggers=False)
+        passed_on = "REPLACE" if schema.has_recursion else ""
+        yield Change(change.table, "DELETE", passed_on, None, schema.has_recursion)
     for child, key, action in actions_after(schema, change):
         if action == "CASCADE" and change.event == "DELETE":
             yield Change(child, "DELETE")

@@ -59,6 +59,8 @@ def plan_counts(statement: Statement, schema: Schema | None) -> Counts:
     may_replace = resolution(statement) == "REPLACE" or (
         table is not None and table.resolves_conflicts
     )
+    if may_replace and schema is not None and schema.has_recursion:
+        events.append("DELETE")
     has_side_effects = (
         schema is None
         or table is None

@@ -81,7 +81,7 @@ class Footprints:
         # Several parts of a plan ask for the same statement.
         self._found = WeakKeyDictionary[Statement, Footprint | None]()
         self._enforces_foreign_keys = schema.enforces_foreign_keys
-        self._tracked = schema.tracked
+        self._tracked, self._has_recursion = schema.tracked, schema.has_recursion
         self._copy = empty_copy("UTF-8")
         self._parts = PartialCopy(schema, self._copy)
         # The server may have them off. Then the footprint is too large, never too small.
@@ -121,7 +121,7 @@ class Footprints:
             rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
             deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
             vacated=self._vacated(statement.tree, found.triggers, writes),
-            reach=self._without_recursion(statement, found),
+            reach=found if self._has_recursion else self._without_recursion(statement, found),
         )
 
     def _reach(self, actions: Sequence[_Action]) -> Reach:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence, Set
+from dataclasses import replace
 from operator import call
 
 from pyrqlite._plan.cascades import (
@@ -23,48 +24,66 @@ from pyrqlite._sql.schema import Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 
+RECURSION = "recursive_triggers"
+
 
 def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
-    """Return whether these settings may change what the schema's objects do for a statement."""
-    if statement.kind is StatementKind.WRITE:
-        return "recursive_triggers" in settings or "case_sensitive_like" in settings
+    """Return whether a setting that the server lacks may change what the schema's objects do for a statement."""
     return "case_sensitive_like" in settings and (
-        statement.kind is StatementKind.READ or ddl_may_run_like(statement.tree)
+        statement.kind in (StatementKind.READ, StatementKind.WRITE)
+        or ddl_may_run_like(statement.tree)
     )
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
-    """Raise NotSupportedError if a setting would change what a trigger, view or constraint does for a statement."""
+    """Raise NotSupportedError if such a setting would change what a trigger, view or constraint does."""
     if schema is None or not depends_on_settings(statement, settings):
         return
-    recurses, minds_case = "recursive_triggers" in settings, "case_sensitive_like" in settings
+    if RECURSION in settings:
+        schema = with_recursion(schema) or schema
     find: Callable[..., str | None] = schema.keep if statement.recurs else call
-    if recurses and (name := find(recursive_trigger, statement, schema)):
-        raise NotSupportedError(
-            f"the server has no recursive triggers, so it would not run {name} for each row: use INSERT ... ON "
-            "CONFLICT DO UPDATE in place of REPLACE, WITH RECURSIVE in place of a trigger that fires itself, or "
-            "PRAGMA recursive_triggers = OFF"
-        )
-    if minds_case and (name := find(definition_with_like, statement, schema)):
+    if name := find(definition_with_like, statement, schema):
         raise NotSupportedError(
             f"the server has no case_sensitive_like, so the LIKE in {name} would ignore case: use GLOB there, or "
             "PRAGMA case_sensitive_like = OFF"
         )
 
 
-def recursive_trigger(statement: Statement, schema: Schema) -> str | None:
-    """Return a trigger that a write may fire more often with `recursive_triggers`.
+def with_recursion(schema: Schema | None) -> Schema | None:
+    """Return the schema by which to plan writes that run with recursive triggers."""
+    if schema is None or schema.has_recursion:
+        return schema
+    kept: Schema = schema.keep(replace, schema, has_recursion=True)
+    return kept
+
+
+def may_recurse(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether a statement may fire a trigger more often with `recursive_triggers`.
 
     That is one which fires itself, also through others, or one for the rows that REPLACE deletes.
     """
-    for change in _all_changes(statement, schema):
-        if may_replace(schema, change):
-            for trigger in fired_by(schema, Change(change.table, "DELETE")):
-                return trigger.name
-        for trigger in fired_by(schema, change):
-            if _fires_itself(schema, trigger):
-                return trigger.name
-    return None
+    if statement.kind is not StatementKind.WRITE:
+        return False
+    if schema is None or not schema.triggers:
+        return schema is None
+    find: Callable[..., bool] = schema.keep if statement.recurs else call
+    return find(_may_recurse, statement, schema)
+
+
+def mixed_recursion() -> NotSupportedError:
+    """Return the error for a transaction with one write that needs recursive triggers on, and one off."""
+    return NotSupportedError(
+        "triggers are recursive for all writes of a transaction or script, or for none: commit before you "
+        "change PRAGMA recursive_triggers"
+    )
+
+
+def _may_recurse(statement: Statement, schema: Schema) -> bool:
+    return any(
+        (may_replace(schema, change) and any(fired_by(schema, Change(change.table, "DELETE"))))
+        or any(_fires_itself(schema, trigger) for trigger in fired_by(schema, change))
+        for change in _all_changes(statement, schema)
+    )
 
 
 def _fires_itself(schema: Schema, trigger: Trigger) -> bool:

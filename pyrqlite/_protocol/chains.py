@@ -1,7 +1,8 @@
 """Chains: transactions in a request without `?transaction`, each of which is applied completely or not at all.
 
 rqlite's own transaction is the whole request, and ends at the first error. That serves neither a group of writes,
-whose members must not fail each other, nor a write with foreign keys off, after which they have to be on again.
+whose members must not fail each other, nor a write with foreign keys off or with recursive triggers, after which
+that setting has to be undone.
 
 The server tries every item of a chain. But an item may have several statements, and ends at the first that fails.
 So each item first takes a mark away, which the one before has set as its last step:
@@ -20,6 +21,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from pyrqlite._protocol import without_foreign_keys
+from pyrqlite._protocol.endpoints import Endpoint
 from pyrqlite._protocol.messages import Item, Result
 
 
@@ -76,6 +78,28 @@ KEYS_OFF = Chain(
     without_foreign_keys.TURN_OFF,
     without_foreign_keys.TURN_BACK,
 )
+# This mark is that triggers are not recursive. So they are while a statement runs, and stay so if it fails.
+_RECURSE, _END_RECURSION = "PRAGMA recursive_triggers = ON", "PRAGMA recursive_triggers = OFF"
+RECURSION_ON = f"{without_foreign_keys.AS_WRITE}; {_RECURSE}"
+RECURSION_OFF = f"{without_foreign_keys.AS_WRITE}; {_END_RECURSION}"
+_RECURSIVE = Chain(
+    f"; {_RECURSE}; BEGIN IMMEDIATE",
+    _END_RECURSION,
+    f"; {without_foreign_keys.FAIL} FROM pragma_recursive_triggers WHERE recursive_triggers; {_RECURSE}",
+    after=(RECURSION_OFF,),
+)
+_RECURSIVE_KEYS_OFF = _RECURSIVE._replace(
+    begin=f"{_RECURSIVE.begin}; {without_foreign_keys.ASSERT_OFF}",
+    before=KEYS_OFF.before,
+    after=(RECURSION_OFF, *KEYS_OFF.after),
+)
+
+
+def chain_of(endpoint: Endpoint) -> Chain | None:
+    """Return the chain that gives a transaction the settings of an endpoint; None if it has none."""
+    if endpoint.has_recursion:
+        return _RECURSIVE_KEYS_OFF if endpoint.has_keys_off else _RECURSIVE
+    return KEYS_OFF if endpoint.has_keys_off else None
 
 
 def until_error(results: list[Result]) -> list[Result]:

@@ -27,8 +27,9 @@ class Endpoint(NamedTuple):
     is_queued: bool = False
     # It answers a queued write only when that is applied.
     waits: bool = False
-    # The transaction runs with foreign keys off. This is no parameter: see `chains.py`.
+    # The transaction runs with foreign keys off, or recursive triggers. These are no parameters: see `chains.py`.
     has_keys_off: bool = False
+    has_recursion: bool = False
 
 
 def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:

@@ -20,16 +20,16 @@ FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
 ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
 # It does nothing. rqlite runs all statements of an item only if the first is a write; and it compiles the first on
 # a connection for reads, where a PRAGMA would take effect. Its rewriter gives up at the empty statement.
-_AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
+AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
 # A node may replay the entry after a start without -fk. There this view notes that they have to stay off.
 _WERE_OFF = "_pyrqlite_keys_were_off"
 TURN_OFF = (
-    f"{_AS_WRITE}; {ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
-    f"{_AS_WRITE}; PRAGMA foreign_keys = OFF",
+    f"{AS_WRITE}; {ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
+    f"{AS_WRITE}; PRAGMA foreign_keys = OFF",
 )
 # Each is an item of its own, after the end of the transaction: so no error before them keeps foreign keys off.
 TURN_BACK = (
-    f"{_AS_WRITE}; {FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
+    f"{AS_WRITE}; {FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
     f"DROP VIEW IF EXISTS {_WERE_OFF}",
 )
 # Items for before and after SQL that changes the setting itself. See `is_expected`.

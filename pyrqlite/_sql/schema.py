@@ -442,6 +442,8 @@ class Schema:
     size_of_tables: int = 0  # the result of SIZE_OF_TABLES
     # Views and virtual tables with their columns, once the server has told these; None if broken.
     described: dict[View | Table, Table | None] = field(default_factory=dict, repr=False)
+    # It is a copy for the plans of writes that run with PRAGMA recursive_triggers.
+    has_recursion: bool = False
 
     @cached_property
     def keep(self) -> Callable[..., Any]:

@@ -206,7 +206,11 @@ class Commit:
             if session.state.foreign_keys is False and _may_meet_new_keys(log):
                 log.turn_keys_off()
             turn = lock.turn_id
-            endpoint = EXECUTE._replace(has_keys_off=True) if log.has_keys_off else EXECUTE
+            endpoint = EXECUTE
+            if log.has_keys_off or log.has_recursion:
+                endpoint = EXECUTE._replace(
+                    has_keys_off=log.has_keys_off, has_recursion=log.has_recursion
+                )
             notes = checked_notes(session, log.write_set, assertion(asserted, waits=turn is None))
             try:
                 return (

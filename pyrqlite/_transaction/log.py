@@ -95,6 +95,8 @@ class Log:
         self.has_pragma = False
         # Whether all writes run with foreign keys off, and whether the commit then checks all of those.
         self.has_keys_off = self.checks_keys = False
+        # Whether all writes run with recursive triggers.
+        self.has_recursion = False
         self.seeds = Seeds()
         self.deferred = DeferredCopies()
         self.keys = OwnKeys()
@@ -138,6 +140,10 @@ class Log:
     def turn_keys_off(self) -> None:
         """Let all writes run with foreign keys off, also the earlier ones."""
         self.has_keys_off = True
+
+    def turn_recursion_on(self) -> None:
+        """Let all writes run with recursive triggers, also the earlier ones."""
+        self.has_recursion = True
 
     def check_keys_at_commit(self) -> None:
         """Let the commit fail if any row violates a foreign key."""

@@ -20,6 +20,7 @@ from pyrqlite._transaction.local_file import log_waiting
 from pyrqlite._transaction.log import Log
 from pyrqlite._transaction.read import read_in, read_plain_in
 from pyrqlite._transaction.read_set import ASSUMED
+from pyrqlite._transaction.recursion import follow_recursion
 from pyrqlite._transaction.reflection import OBJECTS, can_reflect
 from pyrqlite._transaction.transaction import Status, Transaction
 from pyrqlite._transaction.violations import resolve_violation
@@ -63,6 +64,8 @@ def execute_in(
                 planned = plan(statement, used.base)
             if planned is None or planned.may_need_newer_schema:
                 planned = plan(statement, (yield from _schema(session, transaction, statement)))
+            may_recurse = session.state.settings or log.has_recursion
+            planned = follow_recursion(session, log, planned) if may_recurse else planned
             base, steps, is_first = used.base, len(log.steps), not log.has_used_data
             try:
                 outcome = yield from _execute(session, transaction, planned, rows, options)

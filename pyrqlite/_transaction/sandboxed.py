@@ -72,6 +72,8 @@ def write_locally(
     try:
         if not write.is_dml:
             return (yield from _define(session, transaction, write, prepared))
+        if log.has_recursion and prepared.schema and prepared.schema.has_recursion:
+            raise NeedsServer("its triggers are recursive")
         if type(rows[0]) is not PlainRow and len(rows) == 1:
             transaction.dry_runs.add_values(rows[0])
         workspace = transaction.workspace_for(prepared.schema)

@@ -134,7 +134,11 @@ def _run_again(
     if ordered:
         has_errors = any(step.is_error for step in asked)
         clock, results = yield from dry_run(
-            session, request.items, has_keys_off=log.has_keys_off, ends_at_error=not has_errors
+            session,
+            request.items,
+            has_keys_off=log.has_keys_off,
+            has_recursion=log.has_recursion,
+            ends_at_error=not has_errors,
         )
     else:
         # A new leader may not have applied its log. If it only said that nothing is newer, no error would tell.

@@ -12,6 +12,7 @@ from pyrqlite._plan.resolutions import (
     trigger_definitions,
     violation_of,
 )
+from pyrqlite._plan.settings import RECURSION, with_recursion
 from pyrqlite._protocol.errors import is_built_in_message, trigger_error
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -37,6 +38,8 @@ def resolve_violation(
         if transaction is not None:
             transaction.fail(error)  # SQLite may have rolled it back
         raise
+    if RECURSION in session.state.settings:
+        schema = with_recursion(schema)
     if schema is None:
         return error
     violation = violation_of(text, statement, schema)

@@ -289,7 +289,7 @@ def test_new_columns_have_their_names_at_once(table: Ask) -> None:
         "PRAGMA journal_mode(delete)",
         "PRAGMA wal_autocheckpoint(0)",
         "PRAGMA case_sensitive_like=1",
-        "PRAGMA recursive_triggers(0)",
+        "PRAGMA ignore_check_constraints(0)",
         "PRAGMA writable_schema=1",
         "PRAGMA max_page_count=1",
         "SELECT 1; PRAGMA wal_checkpoint",

@@ -343,18 +343,6 @@ def test_legacy_alter_table(one: Connection) -> None:
     one.execute("ALTER TABLE u RENAME TO v")
 
 
-def test_recursive_triggers(one: Connection) -> None:
-    one.execute("PRAGMA recursive_triggers = ON")
-    one.execute("REPLACE INTO t(id) VALUES (1)")
-    one.execute("CREATE TRIGGER made AFTER DELETE ON t BEGIN DELETE FROM plain; END")
-    one.commit()
-    one.execute("INSERT INTO t(id) VALUES (2)")
-    with pytest.raises(NotSupportedError, match="ON CONFLICT DO UPDATE"):
-        one.execute("REPLACE INTO t(id) VALUES (1)")
-    one.execute("PRAGMA recursive_triggers = OFF")
-    one.execute("REPLACE INTO t(id) VALUES (1)")
-
-
 FOLDERS = """
 CREATE TABLE folder (id INT PRIMARY KEY, up INT, name TEXT CHECK (name NOT LIKE '%/%'), size INT, seen INT);
 CREATE TABLE note (id INT PRIMARY KEY ON CONFLICT REPLACE, name TEXT);
@@ -367,21 +355,6 @@ CREATE TRIGGER touch AFTER UPDATE OF name ON folder BEGIN UPDATE folder SET seen
 @pytest.mark.parametrize(
     ("setting", "definition", "sql"),
     [
-        (
-            "recursive_triggers",
-            "TRIGGER it AFTER DELETE ON folder BEGIN DELETE FROM folder WHERE up = old.id; END",
-            "DELETE FROM folder WHERE id = 1",
-        ),
-        (
-            "recursive_triggers",
-            "TRIGGER it AFTER UPDATE OF size ON folder BEGIN UPDATE folder SET size = 1 WHERE id = new.up; END",
-            "UPDATE folder SET size = 1 WHERE id = 3",
-        ),
-        (
-            "recursive_triggers",
-            "TRIGGER it AFTER DELETE ON note BEGIN DELETE FROM code; END",
-            "INSERT INTO note VALUES (1, 'a')",
-        ),
         (
             "case_sensitive_like",
             "TRIGGER it AFTER INSERT ON note WHEN new.name LIKE 'a%' BEGIN DELETE FROM code; END",

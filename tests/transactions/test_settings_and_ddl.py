@@ -32,9 +32,6 @@ def connection(other: Connection) -> Connection:
     "script",
     [
         "CREATE TABLE c (v CHECK (v LIKE 'a%')); INSERT INTO c VALUES ('Ann')",
-        "CREATE TABLE c (v UNIQUE); CREATE TRIGGER gone AFTER DELETE ON c BEGIN DELETE FROM t; END; "
-        "REPLACE INTO c VALUES (1), (1)",
-        f"{LOGGED}; {REPLACE}; PRAGMA recursive_triggers = OFF",
         "CREATE VIEW v AS SELECT * FROM t WHERE b LIKE 'a%'; CREATE TABLE c AS SELECT * FROM v",
     ],
 )
@@ -142,16 +139,23 @@ def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
     assert query(connection, "SELECT b FROM t WHERE b LIKE 'a%'") == [("ann",)]
 
 
-@pytest.mark.parametrize(
-    ("definition", "sql"),
-    [(LOGGED, REPLACE), ("CREATE VIEW v AS SELECT b FROM t WHERE b LIKE 'a%'", "SELECT b FROM v")],
-)
 @pytest.mark.parametrize("level", ["weak", "none"])
 def test_another_program_has_just_defined_it(
-    connection: Connection, server: RunningServer, definition: str, sql: str, level: Any
+    connection: Connection, server: RunningServer, level: Any
 ) -> None:
     connection.execute("UPDATE t SET a = 1")  # the schema is cached now
     with PlainClient(server.url) as shell:
-        shell.send("POST", "/db/execute", json.dumps([definition]).encode())
+        view = "CREATE VIEW v AS SELECT b FROM t WHERE b LIKE 'a%'"
+        shell.send("POST", "/db/execute", json.dumps([view]).encode())
     with pytest.raises(NotSupportedError, match="= OFF"):
-        connection.execute(sql, level=level)
+        connection.execute("SELECT b FROM v", level=level)
+
+
+def test_another_program_has_just_made_a_trigger(
+    connection: Connection, server: RunningServer
+) -> None:
+    connection.execute(REPLACE)  # the schema is cached now
+    with PlainClient(server.url) as shell:
+        shell.send("POST", "/db/execute", json.dumps([LOGGED]).encode())
+    connection.execute(REPLACE)
+    assert query(connection, "SELECT * FROM plain") == [(1, 0)]
