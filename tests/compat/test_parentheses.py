@@ -62,4 +62,4 @@ def test_a_query_after_a_write_needs_no_dry_run(
         compare(lambda each: each.execute("UPDATE customer SET secret = '' WHERE id = '9d'"))
         assert compare(partial(count, sources=sources)) > [(0,)]
         compare(lambda each: each.rollback())
-    assert "/db/request" not in sent.paths
+    assert not [each for each in sent.requests if b"pyrqlite:abort" in (each.body or b"")]
