@@ -13,6 +13,7 @@ from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.tickets import WHOLE_DATABASE
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.settings import RECURSION, with_recursion
 from pyrqlite._plan.split import Split
 from pyrqlite._plan.syntax import begins_with_common_tables
 from pyrqlite._sql import tree
@@ -102,6 +103,8 @@ def _split_of(
         if is_change and not written_table(statement, schema):
             session.database.expire_schema()  # another client may have made it
             schema = yield from current_schema(session)
+    if RECURSION in session.state.settings:
+        schema = with_recursion(schema)
     if schema is None:
         raise NeedsServer("the user may not read the schema")
     split: Split = (

@@ -58,7 +58,8 @@ CALLS: list[Call] = [
     executing("UPDATE OR REPLACE note SET id = 7 WHERE name = 'a'"),
     executing("REPLACE INTO note VALUES (2, 'c', 'cat')"),
     executing("UPDATE folder SET size = 5 WHERE id = 'z'"),
-    executing("DELETE FROM folder WHERE id = 'x'"),
+    executing("DELETE FROM folder WHERE id = (SELECT id FROM folder ORDER BY id LIMIT 1, 1)"),
+    executing("REPLACE INTO note SELECT id, name, 'dog' || id FROM note WHERE id > 3 ORDER BY id"),
     executing("UPDATE plain SET a = (SELECT count(*) FROM bin)"),
 ]
 
