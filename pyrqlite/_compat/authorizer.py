@@ -8,18 +8,18 @@ from __future__ import annotations
 import sqlite3
 from typing import TYPE_CHECKING, Any
 
-from pyrqlite._compat.functions import Functions
-from pyrqlite._compat.sandbox_run import Sandboxes, schema_of
+from pyrqlite._engine.client_run import Sandboxes, schema_of
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
+from pyrqlite._sandbox.functions import Functions
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError
 
 if TYPE_CHECKING:
-    from pyrqlite._compat.function_sandbox import Authorizer
+    from pyrqlite._sandbox.connection_sandbox import Authorizer
 
 _ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 
@@ -57,7 +57,7 @@ class Checks:
         """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
         if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
             with fork_barrier():
-                from pyrqlite._compat.function_sandbox import not_authorized
+                from pyrqlite._sandbox.connection_sandbox import not_authorized
 
             raise not_authorized()
 

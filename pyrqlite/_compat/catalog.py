@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import lru_cache
 
-from pyrqlite._compat.rewrite import rewrite
+from pyrqlite._plan.rewrite import rewrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX

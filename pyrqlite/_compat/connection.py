@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
 import pyrqlite
 from pyrqlite._compat.authorizer import Checks
 from pyrqlite._compat.cursor import Cursor
-from pyrqlite._compat.functions import Function, Functions
 from pyrqlite._compat.interrupts import Interrupts
 from pyrqlite._compat.paths import DatabaseName, open_target
 from pyrqlite._compat.placeholder import check_placeholder
-from pyrqlite._compat.sandbox_run import Sandboxes
 from pyrqlite._compat.standard import OfDriver, StandardConnection, init_connection
 from pyrqlite._compat.total_changes import TotalChanges
+from pyrqlite._engine.client_run import Sandboxes
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.settings import configure_foreign_keys
 from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
+from pyrqlite._sandbox.functions import Function, Functions
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import INTERNAL_PREFIX
@@ -34,7 +34,7 @@ from pyrqlite.errors import hides_locals
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
 
 if TYPE_CHECKING:
-    from pyrqlite._compat.function_sandbox import Authorizer
+    from pyrqlite._sandbox.connection_sandbox import Authorizer
 
 # The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
 _LIMITS = {

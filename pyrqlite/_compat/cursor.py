@@ -12,12 +12,12 @@ import pyrqlite
 from pyrqlite._compat.catalog import as_in_file
 from pyrqlite._compat.describer import describe, init_cursor
 from pyrqlite._compat.interrupts import Progress
-from pyrqlite._compat.sandbox_run import SandboxRun, used_function
 from pyrqlite._compat.standard import OfDriver, StandardCursor
 from pyrqlite._compat.values import adapted, converted, converters_of
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.prepare import adapt_row, adapt_rows
 from pyrqlite._database.session import CallOptions, Outcome
+from pyrqlite._engine.client_run import SandboxRun, used_function
 from pyrqlite._engine.control import commit_open, rollback
 from pyrqlite._engine.stream import Batches
 from pyrqlite._plan.overrides import operations_in

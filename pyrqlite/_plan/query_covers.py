@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pyrqlite._compat.rewrite import add_value
 from pyrqlite._plan.alike import check_alike
 from pyrqlite._plan.clauses import has_subquery
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, layouts_of
 from pyrqlite._plan.overrides import operations_in
+from pyrqlite._plan.rewrite import add_value
 from pyrqlite._plan.scans import Link, Scan, Scans
 from pyrqlite._plan.terms import Scope, ScopeEntry
 from pyrqlite._sql import tree

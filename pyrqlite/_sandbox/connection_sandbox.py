@@ -7,11 +7,11 @@ from contextlib import contextmanager
 
 import apsw
 
-from pyrqlite._compat.functions import Functions
 from pyrqlite._database.outcome import Outcome
 from pyrqlite._plan.covers import Layout, Row
 from pyrqlite._plan.schema_copy import copy_schema
 from pyrqlite._protocol.errors import statement_error
+from pyrqlite._sandbox.functions import Functions
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement

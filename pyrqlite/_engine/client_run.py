@@ -9,10 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from pyrqlite._compat.functions import Functions
 from pyrqlite._compat.interrupts import Progress
-from pyrqlite._compat.query_covers import query_covers
-from pyrqlite._compat.rewrite import add_value, arranged, rewrite, with_numbers
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._engine.execute import execute_with_state
@@ -25,6 +22,9 @@ from pyrqlite._plan.ordinary import with_views
 from pyrqlite._plan.overrides import operations_in, used_override
 from pyrqlite._plan.packing.read import check_texts
 from pyrqlite._plan.plan import plan
+from pyrqlite._plan.query_covers import query_covers
+from pyrqlite._plan.rewrite import add_value, arranged, rewrite, with_numbers
+from pyrqlite._sandbox.functions import Functions
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Schema
@@ -36,7 +36,7 @@ from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
-    from pyrqlite._compat.function_sandbox import Authorizer, FunctionSandbox
+    from pyrqlite._sandbox.connection_sandbox import Authorizer, FunctionSandbox
 
 _USE_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DEFINITION)
 _IN_CLIENT = ("json_each", "json_tree")  # the virtual tables that need no server
@@ -58,7 +58,7 @@ class Sandboxes:
     ) -> Iterator[FunctionSandbox]:
         """Return a block with a sandbox that has this schema and these functions."""
         with fork_barrier():
-            from pyrqlite._compat.function_sandbox import FunctionSandbox  # it imports apsw
+            from pyrqlite._sandbox.connection_sandbox import FunctionSandbox  # it imports apsw
 
         try:
             sandbox = self._idle.pop()
