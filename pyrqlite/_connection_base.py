@@ -32,12 +32,12 @@ from pyrqlite._forks import fork_barrier, with_lock
 from pyrqlite._lock_keeper import start_keeper
 from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
 from pyrqlite._observer import observed
+from pyrqlite._sandbox.functions import Function
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.io import Flow
 from pyrqlite._watch import end_watches
 from pyrqlite.errors import (
     InterfaceError,
-    OperationalError,
     ProgrammingError,
     UncommittedWarning,
     warn,
@@ -111,12 +111,30 @@ class BaseConnection(Generic[R]):
         )
 
     def use_sqlite3_interface(self) -> None:
-        """Have foreign keys off, and the `lastrowid` and the type codes of `sqlite3`.
+        """Have foreign keys off, ATTACH, and the functions, the `lastrowid` and the type codes of `sqlite3`.
 
         :meta private:
         """
         self.session.has_sqlite3_interface = True
         self.session.state.foreign_keys = False
+        self.session.client_state()
+
+    def define_function(self, name: str, arguments: int, function: Callable[..., Any]) -> None:
+        """Have the client compute a deterministic function.
+
+        :meta private:
+        """
+        self.session.client_state().define(
+            name, arguments, Function("scalar", function, is_deterministic=True)
+        )
+
+    @property
+    def has_private_tables(self) -> bool:
+        """Whether it has TEMP objects or attached files.
+
+        :meta private:
+        """
+        return self.session.client is not None and self.session.client.has_tables
 
     def _is_usable(self) -> bool:
         """Return whether the program can still call this connection."""
@@ -273,6 +291,9 @@ class BaseConnection(Generic[R]):
         self._saved_mode = session.mode
         if (transaction := session.transaction) is not None:
             transaction.discard()
+        if session.client is not None:
+            session.client.close()
+        if transaction is not None:
             self._warn_of_loss(transaction)
         return session
 
@@ -286,15 +307,11 @@ class BaseConnection(Generic[R]):
             )
 
     def _leave_writes_to_parent(self) -> None:
-        """Prevent that a forked process commits what its parent commits too."""
-        transaction = self._transaction
-        if transaction is not None and transaction.log.writes:
-            transaction.fail(
-                OperationalError(
-                    "this transaction was open at the fork, and belongs to the parent process; this process has "
-                    "applied nothing. Open a connection after the fork"
-                )
-            )
+        """After a fork, give up the writes, TEMP objects and attached files of the parent."""
+        if (transaction := self._transaction) is not None:
+            transaction.leave_to_parent()
+        if self._session is not None and self._session.client is not None:
+            self._session.client.leave_to_parent()
 
     def __repr__(self) -> str:
         """Return the class, the nodes and the state. A URL may have a password, so it is not shown."""

@@ -170,6 +170,10 @@ class DeterminismWarning(UserWarning):
     """A statement can have other effects on another node, or when a node replays its log."""
 
 
+class NotReplicatedWarning(UserWarning):
+    """A statement writes to an attached file. Only this machine has that file."""
+
+
 class PerformanceWarning(UserWarning):
     """A transaction gets slower with each statement. The text names the statement and the reason."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import weakref
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
@@ -351,17 +352,18 @@ class RqliteDialect(Reflection):
         lost = (pyrqlite.OutcomeUnknownError, pyrqlite.UnreachableError, pyrqlite.AccessDeniedError)
         return isinstance(e, lost)
 
-    def get_temp_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
-        """Return an empty list: the driver refuses temporary tables, which only one node would have."""
-        return []
-
-    def get_temp_view_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
-        """Return an empty list, for the same reason."""
-        return []
-
 
 class Sqlite3Levels(RqliteDialect):
-    """The isolation levels of `sqlite+rqlite://`, whose transactions are those of `sqlite3`."""
+    """The isolation levels of `sqlite+rqlite://`, whose transactions are those of `sqlite3`; and its REGEXP."""
+
+    def on_connect(self) -> Callable[[DBAPIConnection], None]:
+        """Return what defines REGEXP in Python, as `sqlite://` does."""
+
+        def define(connection: Any) -> None:
+            driver = getattr(connection, "driver_connection", connection)
+            driver.define_function("regexp", 2, _regexp)
+
+        return define
 
     def get_isolation_level(self, dbapi_connection: DBAPIConnection) -> IsolationLevel:
         """Return AUTOCOMMIT or SERIALIZABLE, which here is the name of the transactions of `sqlite3`."""
@@ -377,6 +379,10 @@ class Sqlite3Levels(RqliteDialect):
     ) -> Sequence[IsolationLevel]:
         """Return the names that SQLAlchemy has for SQLite."""
         return ("SERIALIZABLE", "READ UNCOMMITTED", "AUTOCOMMIT")
+
+
+def _regexp(pattern: str, text: str | None) -> bool | None:
+    return None if text is None else re.search(pattern, text) is not None
 
 
 def _close_memory(engine: Engine) -> None:

@@ -97,11 +97,18 @@ class TableCache:
                 self._rows["index_info", index] = keys
 
 
+def _is_of_cluster(connection: Any, schema: str | None) -> bool:
+    """Return whether a name in this schema can only be one of the cluster, and not that of a TEMP table."""
+    if schema is not None or isinstance(connection, TableCache):
+        return schema in MAIN
+    return not connection.connection.driver_connection.has_private_tables
+
+
 def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:
     def call(
         self: Reflection, connection: Any, table_name: str, schema: str | None = None, **kw: Any
     ) -> Any:
-        if schema in MAIN and not isinstance(connection, TableCache):
+        if _is_of_cluster(connection, schema) and not isinstance(connection, TableCache):
             connection = TableCache(connection)
         return method(self, connection, table_name, schema=schema, **kw)
 
@@ -116,6 +123,22 @@ class Reflection(SQLiteDialect):
         """Return the names of the tables, without those of the driver."""
         names: list[str] = super().get_table_names(connection, *args, **kw)
         return [name for name in names if not name.startswith(INTERNAL_PREFIX)]
+
+    def get_temp_table_names(self, connection: Any, *args: Any, **kw: Any) -> list[str]:
+        """Return the names of the connection's TEMP tables. That needs no request."""
+        return (
+            []
+            if _is_of_cluster(connection, None)
+            else super().get_temp_table_names(connection, *args, **kw)
+        )
+
+    def get_temp_view_names(self, connection: Any, *args: Any, **kw: Any) -> list[str]:
+        """Do the same for its TEMP views."""
+        return (
+            []
+            if _is_of_cluster(connection, None)
+            else super().get_temp_view_names(connection, *args, **kw)
+        )
 
     get_columns = _use_cache(SQLiteDialect.get_columns)
     get_pk_constraint = _use_cache(SQLiteDialect.get_pk_constraint)
@@ -135,7 +158,7 @@ class Reflection(SQLiteDialect):
         scope: ObjectScope,
         **kw: Any,
     ) -> Any:
-        if schema in MAIN:
+        if _is_of_cluster(connection, schema):
             listing = (
                 (ObjectKind.TABLE, self.get_table_names),
                 (ObjectKind.VIEW, self.get_view_names),
@@ -165,7 +188,7 @@ class Reflection(SQLiteDialect):
         **kw: Any,
     ) -> Iterable[tuple[tuple[str | None, str], bool]]:
         """Return for each name whether a table or view has it. SQLAlchemy 2.1 calls this."""
-        if schema not in MAIN:
+        if not _is_of_cluster(connection, schema):
             return super().has_multi_table(connection, table_names, schema, **kw)
         present = set(connection.exec_driver_sql(PRESENT, (json.dumps([*table_names]),)).scalars())
         return [((schema, name), name in present) for name in table_names]
@@ -182,5 +205,6 @@ class Reflection(SQLiteDialect):
             if rows is not None:
                 return rows
             connection = connection.connection
-        # Without a schema SQLite's dialect would also look for a temporary table.
-        return super()._get_table_pragma(connection, pragma, table_name, schema or "main")
+        if _is_of_cluster(connection, schema):
+            schema = "main"  # else SQLite's dialect would also look for a TEMP table
+        return super()._get_table_pragma(connection, pragma, table_name, schema)

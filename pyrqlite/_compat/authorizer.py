@@ -6,20 +6,24 @@ The client's SQLite compiles the statement for a copy of the schema. Only then d
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from pyrqlite._engine.client_run import Sandboxes, schema_of
+from pyrqlite._engine.placement import schema_of
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import fork_barrier
+from pyrqlite._plan.placement import Placement
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._sandbox.functions import Functions
+from pyrqlite._sandbox.functions import Authorizer
 from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.connection_sandbox import Authorizer
+    from pyrqlite._sandbox.connection_sandbox import ConnectionSandbox
 
 _ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 
@@ -32,7 +36,6 @@ class Checks:
         self.authorizer: Authorizer | None = None
         # Whether "x" is a text if there is no such column: in definitions, and in other statements.
         self.has_quoted_texts = {True: True, False: True}
-        self._sandboxes = Sandboxes()
 
     @property
     def has_any(self) -> bool:
@@ -56,22 +59,19 @@ class Checks:
     def allow(self, action: int, name: str | None) -> None:
         """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
         if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
-            with fork_barrier():
-                from pyrqlite._sandbox.connection_sandbox import not_authorized
+            error = DatabaseError("not authorized")
+            error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_AUTH", sqlite3.SQLITE_AUTH
+            raise error
 
-            raise not_authorized()
-
-    def check(
-        self, session: EngineSession, statement: Statement, functions: Functions
-    ) -> Flow[bool]:
+    def check(self, session: EngineSession, statement: Statement) -> Flow[bool]:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
         if self.is_read_only:
             session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
         if not self.has_quoted_texts[statement.kind is StatementKind.DEFINITION]:
-            yield from self._check_quotes(session, statement, functions)
+            yield from self._check_quotes(session, statement)
         if self.authorizer is None or statement.kind is StatementKind.EMPTY:
             return False
-        is_hidden = yield from self._authorize(session, statement, functions)
+        is_hidden = yield from self._authorize(session, statement)
         if is_hidden and statement.kind is not StatementKind.READ:
             raise NotSupportedError(
                 "the authorizer has answered SQLITE_IGNORE, which the driver can follow only in a query: "
@@ -79,9 +79,7 @@ class Checks:
             )
         return is_hidden
 
-    def _authorize(
-        self, session: EngineSession, statement: Statement, functions: Functions
-    ) -> Flow[bool]:
+    def _authorize(self, session: EngineSession, statement: Statement) -> Flow[bool]:
         answers, pragmas = set(), set()
 
         def record(action: int, *names: Any) -> int:
@@ -93,7 +91,7 @@ class Checks:
             return answer
 
         schema = yield from schema_of(session, is_confirmed=True)
-        with self._sandboxes.take(session, schema, functions) as sandbox:
+        with _sandbox_for(session, statement, schema) as sandbox:
             unread = [
                 each
                 for each in sandbox.copy.missing
@@ -119,9 +117,7 @@ class Checks:
                 self.allow(sqlite3.SQLITE_ATTACH, None)
         return sqlite3.SQLITE_IGNORE in answers
 
-    def _check_quotes(
-        self, session: EngineSession, statement: Statement, functions: Functions
-    ) -> Flow[None]:
+    def _check_quotes(self, session: EngineSession, statement: Statement) -> Flow[None]:
         with fork_barrier():
             import apsw
 
@@ -131,7 +127,7 @@ class Checks:
         options = (apsw.SQLITE_DBCONFIG_DQS_DDL, apsw.SQLITE_DBCONFIG_DQS_DML)
         for is_confirmed in (False, True):  # another client may have added the column
             schema = yield from schema_of(session, is_confirmed=is_confirmed)
-            with self._sandboxes.take(session, schema, functions) as sandbox:
+            with _sandbox_for(session, statement, schema) as sandbox:
                 for option, is_on in zip(options, self.has_quoted_texts.values(), strict=True):
                     sandbox.sqlite.config(option, int(is_on))
                 try:
@@ -144,6 +140,20 @@ class Checks:
                         sandbox.sqlite.config(option, 1)
         if message.startswith("no such column"):  # the server words all other errors
             raise statement_error(message)
+
+
+@contextmanager
+def _sandbox_for(
+    session: EngineSession, statement: Statement, schema: Schema
+) -> Iterator[ConnectionSandbox]:
+    """Return a block with the connection's sandbox, in which all exists that a statement may use."""
+    sandbox = session.client_state().open(session)
+    placement = Placement(statement, sandbox, schema)
+    has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
+    names = placement.shared if has_rows else schema.objects
+    sandbox.enforce_foreign_keys(bool(session.state.foreign_keys))
+    with sandbox.with_tables(schema, names, for_writes=statement.is_dml):
+        yield sandbox
 
 
 def _may_matter(name: str, table: str, statement: Statement) -> bool:

@@ -21,17 +21,22 @@ _LISTS = {
 }
 
 
-def as_in_file(statement: Statement, path: str | None, has_keys: bool) -> str | None:
+def as_in_file(
+    statement: Statement, path: str | None, has_keys: bool, has_private: bool
+) -> str | None:
     """Return SQL that tells what a statement would tell of a file; None if it does.
 
-    `path` is a redirected file. `has_keys` says whether the connection has foreign keys on.
+    `path` is a redirected file. `has_keys` says whether the connection has foreign keys on, and
+    `has_private` whether it has TEMP objects or attached files.
     """
     if isinstance(statement.tree, tree.CreateView | tree.CreateTrigger):  # their text is stored
         return None
-    return (_cached if statement.recurs else _rewrite)(statement, path, has_keys)
+    return (_cached if statement.recurs else _rewrite)(statement, path, has_keys, has_private)
 
 
-def _rewrite(statement: Statement, path: str | None, has_keys: bool) -> str | None:
+def _rewrite(
+    statement: Statement, path: str | None, has_keys: bool, has_private: bool
+) -> str | None:
     match statement.tree:
         case tree.Pragma(name, argument) if name.folded == "table_list":
             table = "" if argument is None else quote_text(argument)
@@ -40,10 +45,10 @@ def _rewrite(statement: Statement, path: str | None, has_keys: bool) -> str | No
                 query += f" WHERE schema = {quote_text(name.schema.folded)}"
             statement = parse(query)
         case tree.Pragma(name) if name.folded == "database_list" and path is not None:
-            return _databases(path)
+            return _databases(path, has_private)
     edits = [edit for select in statement.tree.walk(tree.Select) for edit in _filters(select)]
     if path is not None:
-        edits += _replace(statement.tree, "pragma_database_list", _databases(path))
+        edits += _replace(statement.tree, "pragma_database_list", _databases(path, has_private))
     if not has_keys:
         edits += _replace(statement.tree, "pragma_foreign_keys", "SELECT 0 AS foreign_keys")
     return rewrite(statement, edits).text + " FOR UPDATE" * statement.locks if edits else None
@@ -52,8 +57,10 @@ def _rewrite(statement: Statement, path: str | None, has_keys: bool) -> str | No
 _cached = lru_cache(1024)(_rewrite)
 
 
-def _databases(path: str) -> str:
+def _databases(path: str, has_private: bool) -> str:
     """The server would name its own file, and a program might open that."""
+    if has_private:
+        return f"SELECT seq, name, iif(seq, file, {quote_text(path)}) AS file FROM pragma_database_list"
     return f"SELECT 0 AS seq, 'main' AS name, {quote_text(path)} AS file"
 
 

@@ -10,31 +10,27 @@ import tempfile
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
+from typing import Any, ClassVar, NoReturn, cast
 
 import pyrqlite
 from pyrqlite._compat.authorizer import Checks
 from pyrqlite._compat.cursor import Cursor
 from pyrqlite._compat.interrupts import Interrupts
-from pyrqlite._compat.paths import DatabaseName, open_target
+from pyrqlite._compat.paths import DatabaseName, open_target, redirected_path
 from pyrqlite._compat.placeholder import check_placeholder
 from pyrqlite._compat.standard import OfDriver, StandardConnection, init_connection
 from pyrqlite._compat.total_changes import TotalChanges
-from pyrqlite._engine.client_run import Sandboxes
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.settings import configure_foreign_keys
 from pyrqlite._forks import fork_barrier
 from pyrqlite._protocol.errors import statement_error
-from pyrqlite._sandbox.functions import Function, Functions
+from pyrqlite._sandbox.functions import Authorizer, Function
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import hides_locals
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
-
-if TYPE_CHECKING:
-    from pyrqlite._sandbox.connection_sandbox import Authorizer
 
 # The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
 _LIMITS = {
@@ -109,13 +105,14 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
         self.text_factory = str
         self._path = target.path
         self._trace: Callable[[str], object] | None = None
-        self._functions, self._sandboxes = Functions(), Sandboxes()
         self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
         self._total_changes = TotalChanges()
         self._config = {**_HARMLESS}
         if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
         self.use_sqlite3_interface()
+        client = self.session.client_state()
+        client.is_read_only, client.is_redirected = target.is_read_only, redirected_path
 
     def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
         """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
@@ -152,7 +149,7 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
 
     def _check_for_server(self, query: str) -> None:
         """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
-        if self.run(self._checks.check(self.session, parse(query), self._functions)):
+        if self.run(self._checks.check(self.session, parse(query))):
             raise pyrqlite.NotSupportedError(
                 "the authorizer has answered SQLITE_IGNORE, which only execute() can follow"
             )
@@ -295,29 +292,28 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
     def create_function(
         self, name: str, narg: int, func: Any, *, deterministic: bool = False
     ) -> None:
-        """Define a function for queries, which then run in the client. With None for `func`, remove it.
+        """Define a function for queries and writes. The client computes it. With None for `func`, remove it.
 
-        A statement raises OperationalError if it uses the function on too many rows, or to change rows.
+        A statement raises OperationalError if it uses the function on too many rows, or in a trigger or an index.
         """
         self._define(name, narg, Function("scalar", func, deterministic))
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: Any) -> None:
-        """Define an aggregate function for queries, within the limits of `create_function`."""
+        """Define an aggregate function, within the limits of `create_function`."""
         self._define(name, n_arg, Function("aggregate", aggregate_class))
 
     def create_window_function(self, name: str, num_params: int, aggregate_class: Any, /) -> None:
-        """Define a window function for queries, within the limits of `create_function`."""
+        """Define a window function, within the limits of `create_function`."""
         self._define(name, num_params, Function("window", aggregate_class))
 
     def create_collation(self, name: str, callback: Any, /) -> None:
-        """Define a collation for queries, within the limits of `create_function`."""
+        """Define a collation, within the limits of `create_function`."""
         if callback is not None and not callable(callback):
             raise TypeError("parameter must be callable")
         self._define(name, None, Function("collation", callback))
 
     def _define(self, name: str, count: int | None, function: Function) -> None:
-        self.session  # noqa: B018  (raises on a closed connection)
-        self._functions = self._functions.replace(name, count, function)
+        self.session.client_state().define(name, count, function)
 
     def set_authorizer(self, authorizer_callback: Authorizer | None) -> None:
         """Have a function allow or deny the actions of each statement. That costs one more read for each.

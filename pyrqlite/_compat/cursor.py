@@ -1,9 +1,9 @@
-"""The cursor of `pyrqlite.sqlite3`. It decides who runs a statement: the server, or the client's SQLite."""
+"""The cursor of `pyrqlite.sqlite3`. It adds the authorizer, interrupts and the values of that module."""
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
@@ -15,12 +15,8 @@ from pyrqlite._compat.interrupts import Progress
 from pyrqlite._compat.standard import OfDriver, StandardCursor
 from pyrqlite._compat.values import adapted, converted, converters_of
 from pyrqlite._database.locks import release_locks
-from pyrqlite._database.prepare import adapt_row, adapt_rows
 from pyrqlite._database.session import CallOptions, Outcome
-from pyrqlite._engine.client_run import SandboxRun, used_function
 from pyrqlite._engine.control import commit_open, rollback
-from pyrqlite._engine.stream import Batches
-from pyrqlite._plan.overrides import operations_in
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.io import Flow
@@ -56,7 +52,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         statement = parse(operation)
         self._connection._call_trace(operation)
         parameters = adapted(statement.placeholders, parameters)
-        yield from self._watched(statement, partial(self._run, operation, parameters, options))
+        yield from self._watched(statement, self._run(operation, parameters, options))
         return self
 
     def _executemany(
@@ -66,7 +62,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         statement = parse(operation)
         self._connection._call_trace(operation)
         rows = map(partial(adapted, statement.placeholders), rows)
-        yield from self._watched(statement, partial(self._run_many, statement, rows, options))
+        yield from self._watched(statement, self._run_many(statement, rows, options))
         return self
 
     def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
@@ -74,55 +70,45 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         self._connection._total_changes.hide_from(self._connection.session, str(operation))
         return options_of_call
 
-    def _watched(self, statement: Statement, run: Callable[[Progress], Flow[None]]) -> Flow[None]:
+    def _watched(self, statement: Statement, run: Flow[None]) -> Flow[None]:
         """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
-        progress = Progress(self._connection._interrupts)
+        progress, client = (
+            Progress(self._connection._interrupts),
+            self._connection.session.client_state(),
+        )
+        outer, client.must_stop = client.must_stop, progress.must_stop
         try:
-            yield from progress.watch(run(progress))
+            yield from progress.watch(run)
         except OperationalError:
             if progress.is_stopped and statement.kind is StatementKind.WRITE:
                 rollback(self._connection.session)
                 yield from release_locks(self._connection.session)
             raise
+        finally:
+            client.must_stop = outer
 
-    def _run(
-        self, text: str, parameters: Any, options: Mapping[str, Any], progress: Progress
-    ) -> Flow[None]:
+    def _run(self, text: str, parameters: Any, options: Mapping[str, Any]) -> Flow[None]:
         connection, statement = self._connection, parse(text)
-        is_hidden = yield from self._check(statement)
-        name = yield from used_function(connection.session, statement, connection._functions)
-        if name is None and not is_hidden:
-            has_keys = bool(connection.session.state.foreign_keys)
-            text = as_in_file(statement, connection._path, has_keys) or text
-            run = partial(super()._execute, text, parameters, options)
+        session, client = connection.session, connection.session.client_state()
+        authorizer = connection._checks.ask if (yield from self._check(statement)) else None
+        has_keys = bool(session.state.foreign_keys)
+        if authorizer is None:
+            text = as_in_file(statement, connection._path, has_keys, client.has_tables) or text
+        run = partial(super()._execute, text, parameters, options)
+        outer, client.authorizer = client.authorizer, authorizer  # a function may run a statement
+        try:
             if options.get("queue", self._defaults.queue):
                 yield from run()
             else:
-                yield from connection._total_changes.counted(connection.session, statement, run)
-            return
-        options_of_call = self._defaults.replace(**options)
-        outcome = yield from self._locally(options_of_call, progress).execute(
-            statement,
-            [adapt_row(statement, parameters)],
-            name or "the authorizer",
-            connection._checks.ask if is_hidden else None,
-        )
-        if options_of_call.batch_rows:
-            self._batches = Batches(options_of_call.batch_rows, outcome.rows)
-            outcome.rows = ()
-        self._show(outcome)
+                yield from connection._total_changes.counted(session, statement, run)
+        finally:
+            client.authorizer = outer
 
     def _run_many(
-        self, write: Statement, rows: Iterable[Any], options: Mapping[str, Any], progress: Progress
+        self, write: Statement, rows: Iterable[Any], options: Mapping[str, Any]
     ) -> Flow[None]:
-        connection = self._connection
         yield from self._check(write)
-        name = yield from used_function(connection.session, write, connection._functions)
-        if name is None or write.kind is not StatementKind.WRITE:
-            yield from super()._executemany(write.text, rows, options)
-            return
-        run = self._locally(self._defaults.replace(**options), progress)
-        self.rowcount = (yield from run.execute(write, adapt_rows(write, rows), name)).rowcount
+        yield from super()._executemany(write.text, rows, options)
 
     def _check(self, statement: Statement) -> Flow[bool]:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of it."""
@@ -130,17 +116,11 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         session, checks = connection.session, connection._checks
         if not checks.has_any:
             return False
-        is_hidden = yield from checks.check(session, statement, connection._functions)
+        is_hidden = yield from checks.check(session, statement)
         may_begin = session.mode.like_sqlite3 and not session.mode.autocommit
         if may_begin and statement.kind is StatementKind.WRITE and not connection.in_transaction:
             checks.allow(sqlite3.SQLITE_TRANSACTION, "BEGIN")
         return is_hidden
-
-    def _locally(self, options: CallOptions, progress: Progress) -> SandboxRun:
-        connection = self._connection
-        return SandboxRun(
-            connection.session, connection._functions, connection._sandboxes, options, progress
-        )
 
     # Scripts
 
@@ -151,7 +131,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         # Only LEGACY_TRANSACTION_CONTROL commits before a script.
         if not is_legacy and (connection.in_transaction or not connection.autocommit):
             yield from self._one_by_one(script)
-        elif connection._checks.has_any or (yield from self._uses_functions(script)):
+        elif connection._checks.has_any:
             session, mode = connection.session, connection.session.mode
             connection._allow_end("COMMIT")
             yield from commit_open(session)
@@ -164,16 +144,6 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
             connection._call_trace(script)
             yield from Progress(connection._interrupts).watch(super()._executescript(script))
         return self
-
-    def _uses_functions(self, script: str) -> Flow[bool]:
-        session, functions = self._connection.session, self._connection._functions
-        for statement in map(parse, split(script)) if functions.names else ():
-            # A view or a trigger that it makes may bring one to a later statement.
-            if functions.names & operations_in(statement.tree):
-                return True
-            if (yield from used_function(session, statement, functions)):
-                return True
-        return False
 
     def _one_by_one(self, script: str) -> Flow[None]:
         cursor = Cursor(self._connection)  # nobody sees the results

@@ -33,7 +33,8 @@ def read_at_once(
     planned = local.file.queries.get(sql.strip(" \t\n;"))
     if planned is None or planned.plan is None or not options.allows_local or options.queue:
         return None
-    if session.state.settings or session.streams or session.interrupted_writes:
+    has_own = session.state.settings or (session.client and not session.client.is_empty)
+    if has_own or session.streams or session.interrupted_writes:
         return None
     names = session.cluster.names
     if names is not None and (names is not session.names or names.has_moved or names.is_due()):

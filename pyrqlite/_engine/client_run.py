@@ -1,287 +1,492 @@
-"""Run the statements that need a function of the program. The server cannot call it, so the rows come here.
+"""Run the statements that use what only the client has: a TEMP object, an attached file or a function.
 
-A write cannot: each node would have to call the function, also when it replays its log.
+| statement | how it runs |
+|---|---|
+| a query, or a write to a private table | in the connection's sandbox, on the covers of the cluster's tables |
+| a copy from the cluster into a private table | its query on the server |
+| a write to the cluster | split: its query as above, then a write of constants |
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from copy import copy
 from typing import TYPE_CHECKING
 
-from pyrqlite._compat.interrupts import Progress
+from pyrqlite._database.prepare import Rows
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
-from pyrqlite._engine.execute import execute_with_state
+from pyrqlite._engine.attach import attach
+from pyrqlite._engine.placement import (
+    client_cause,
+    operations_of,
+    operations_of_columns,
+    place,
+    schema_of,
+)
 from pyrqlite._engine.session import EngineSession
-from pyrqlite._engine.settings import apply_settings
-from pyrqlite._forks import fork_barrier
-from pyrqlite._plan.clauses import names_in
-from pyrqlite._plan.covers import NeedsServer
-from pyrqlite._plan.ordinary import with_views
-from pyrqlite._plan.overrides import operations_in, used_override
+from pyrqlite._engine.split import in_own_transaction, write_split
+from pyrqlite._plan.constant_calls import constant_calls
+from pyrqlite._plan.counts import NO_ROWID
+from pyrqlite._plan.covers import Layout, NeedsServer, Row
+from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._plan.packing.read import check_texts
-from pyrqlite._plan.plan import plan
+from pyrqlite._plan.placement import TEMP, Placement
 from pyrqlite._plan.query_covers import query_covers
 from pyrqlite._plan.rewrite import add_value, arranged, rewrite, with_numbers
-from pyrqlite._sandbox.functions import Functions
+from pyrqlite._plan.syntax import begins_with_common_tables
+from pyrqlite._protocol.errors import MATH_FUNCTIONS, statement_error
 from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import bind_stored
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.splice import Edit
-from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind, parse_once
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transaction.fetch import fetch_statement, rows_in_value
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError
+from pyrqlite.errors import (
+    DatabaseError,
+    Error,
+    InvalidStatementError,
+    NotReplicatedWarning,
+    NotSupportedError,
+    OperationalError,
+    warn,
+)
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.connection_sandbox import Authorizer, FunctionSandbox
+    from pyrqlite._sandbox.connection_sandbox import ConnectionSandbox
 
-_USE_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DEFINITION)
-_IN_CLIENT = ("json_each", "json_tree")  # the virtual tables that need no server
-
-
-class FunctionError(OperationalError, NotSupportedError):
-    """A statement needs a function of the program where only the server can run it. Nothing was applied."""
+# Runs a statement that has nothing of the client.
+Server = Callable[[EngineSession, Statement, Rows, CallOptions], Flow[Outcome]]
+_Fetched = list[tuple[Layout, Sequence[Row]]]
+_MISSING_FUNCTION = re.compile(r"no such function: (\w+)")
 
 
-class Sandboxes:
-    """Keeps a sandbox for the next statement. A function may run one itself, and then gets another one."""
+class ClientRunError(OperationalError, NotSupportedError):
+    """A statement needs something of the client, and something of the server. Nothing was applied."""
 
-    def __init__(self) -> None:
-        self._idle: list[FunctionSandbox] = []
 
-    @contextmanager
-    def take(
-        self, session: EngineSession, schema: Schema, functions: Functions
-    ) -> Iterator[FunctionSandbox]:
-        """Return a block with a sandbox that has this schema and these functions."""
-        with fork_barrier():
-            from pyrqlite._sandbox.connection_sandbox import FunctionSandbox  # it imports apsw
-
+def execute_anywhere(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, server: Server
+) -> Flow[Outcome]:
+    """Run a statement of a connection that may have something of its own. Raises ClientRunError."""
+    client = session.client_state()
+    while True:
         try:
-            sandbox = self._idle.pop()
-        except IndexError:
-            sandbox = None
-        if sandbox is None or sandbox.schema is not schema or sandbox.functions is not functions:
-            sandbox = FunctionSandbox(schema, functions, session.database.capabilities.encoding)
+            cause = None
+            if (
+                not client.is_empty
+                or statement.is_temporary
+                or statement.kind is StatementKind.ATTACHMENT
+            ):
+                cause = yield from client_cause(session, statement, options)
+            if cause is None:
+                return (yield from server(session, statement, rows, options))
+            return (yield from _ClientRun(session, options, server).execute(statement, rows, cause))
+        except InvalidStatementError as error:
+            # Only the server knows whether an extension has given it the functions that `sqlite3` has.
+            missing = _MISSING_FUNCTION.match(str(error).lower())
+            if not (
+                session.has_sqlite3_interface
+                and missing
+                and missing[1] in MATH_FUNCTIONS - client.names
+            ):
+                raise
+            client.names |= {missing[1]}
+
+
+class _ClientRun:
+    """One statement."""
+
+    def __init__(self, session: EngineSession, options: CallOptions, server: Server) -> None:
+        self._session, self._client, self._server = session, session.client_state(), server
+        self._options = options.replace(batch_rows=0)
+
+    def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[Outcome]:
+        """Return the outcome for these rows of values. The server cannot do what `cause` says."""
+        session = self._session
+        if self._options.queue:
+            raise ClientRunError(
+                f"the server cannot {cause}, so the statement cannot be queued: leave out `queue`"
+            )
+        if (transaction := session.drop_refused()) is not None:
+            transaction.check_usable()
         try:
-            yield sandbox
-        finally:
-            self._idle = [sandbox]
-
-
-def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
-    """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
-    transaction = session.transaction
-    if transaction is not None and transaction.is_open and transaction.log.changes_schema:
-        transaction.check_usable()
-        return (yield from transaction.own_schema())
-    if is_confirmed:
-        session.database.schema_cache.doubt()
-    schema = yield from current_schema(session)
-    if schema is None:
-        raise NotSupportedError("this needs the schema, and so the permission query")
-    return schema
-
-
-def used_function(
-    session: EngineSession, statement: Statement, functions: Functions
-) -> Flow[str | None]:
-    """Return the name of a function or collation of the program that a statement may use; None if there is none."""
-    if not functions.names or statement.kind not in _USE_FUNCTIONS:
-        return None
-    if statement.kind is StatementKind.DEFINITION:
-        is_stored = isinstance(statement.tree, tree.CreateView | tree.CreateTrigger)
-        return (
-            None
-            if is_stored
-            else min(functions.names & operations_in(statement.tree), default=None)
-        )
-    schema = yield from schema_of(session)
-    if not statement.recurs:
-        return _first_of(functions.names, statement, schema)
-    found: str | None = schema.keep(_first_of, functions.names, statement, schema)
-    return found
-
-
-def _first_of(names: frozenset[str], statement: Statement, schema: Schema) -> str | None:
-    """Return one of these operations that a statement uses, also by its views, columns and triggers."""
-    if statement.kind is StatementKind.WRITE:
-        return used_override(plan(statement, schema), names)
-    used = _in_columns(statement, schema).union(*map(operations_in, with_views(statement, schema)))
-    return min(names & used, default=None)
-
-
-def _in_columns(query: Statement, schema: Schema) -> set[str]:
-    """Return the collations of a query's tables, and the operations in their generated columns."""
-    names = {name for node in with_views(query, schema) for name in names_in(node)}
-    nodes = (
-        node
-        for table in filter(None, map(schema.table, names))
-        for node in (*table.definition.walk(tree.Collation), *table.definition.walk(tree.Generated))
-    )
-    return set[str]().union(*map(operations_in, nodes))
-
-
-class SandboxRun:
-    """One statement that uses what only the client has."""
-
-    def __init__(
-        self,
-        session: EngineSession,
-        functions: Functions,
-        sandboxes: Sandboxes,
-        options: CallOptions,
-        progress: Progress,
-    ) -> None:
-        self._session, self._functions, self._sandboxes = session, functions, sandboxes
-        self._options, self._progress = options.replace(batch_rows=0), progress
-
-    def execute(
-        self,
-        statement: Statement,
-        rows: Sequence[Sequence[Value]],
-        cause: str,
-        authorizer: Authorizer | None = None,
-    ) -> Flow[Outcome]:
-        """Return the outcome for these rows of values. Raises FunctionError, which names the `cause`."""
-        try:
-            if statement.kind is StatementKind.READ:
-                bind_stored(rows[0])  # for its errors
-                query = with_numbers(statement)
-                return (yield from self._query(query, [*rows[0]], statement.locks, authorizer))
-            return (yield from self._write(statement, rows))
+            return (yield from self._run(statement, rows))
         except NeedsServer as reason:
-            schema = yield from schema_of(self._session)
-            with self._sandboxes.take(self._session, schema, self._functions) as sandbox:
-                if sandbox.copy.is_complete and statement.kind is StatementKind.READ:
-                    sandbox.compile(statement)  # it may just be wrong
-            raise FunctionError(
-                f"the server cannot call {cause}, which this program has defined in Python, and the client "
-                f"cannot run the statement: {reason}. Read the rows with a narrower query, compute in the "
-                "program, and bind the results"
+            yield from self._raise_own_error(statement)
+            raise ClientRunError(
+                f"the server cannot {cause}, and the client cannot run the statement: {reason}. "
+                "Read the rows with a narrower query, compute in the program, and bind the results"
             ) from None
 
-    def _query(
-        self,
-        query: Statement,
-        values: list[Value],
-        locks: bool = False,
-        authorizer: Authorizer | None = None,
-    ) -> Flow[Outcome]:
-        session = self._session
-        schema = yield from schema_of(session, is_confirmed=True)
-        if authorizer is None:
-            query = self._with_constants(query, values, schema)
-            if _first_of(self._functions.names, query, schema) is None:
-                return (yield from self._send(query, values, locks))
-        query = yield from apply_settings(session, query)
-        capabilities = session.database.capabilities
-        if name := _first_of(capabilities.overridden - self._functions.names, query, schema):
-            raise NeedsServer(f"an extension of the server has replaced {name}")
-        names = self._functions.names
-        # The server must not compare a column that an authorizer hides, or that only the client can compute.
-        is_narrow = authorizer is None and names.isdisjoint(_in_columns(query, schema))
-        covers = query_covers(query, values, schema, local_names=names if is_narrow else None)
-        found = []
-        if covers:
-            fetch = fetch_statement(covers, capabilities)
-            [texts] = (yield from self._send(fetch, values, locks)).rows
-            if session.has_text_factory:
-                check_texts([texts])  # the client's SQLite cannot get them
-            for layout, text in zip(covers.values(), texts, strict=True):
-                found.append((layout, rows_in_value(layout, text)))
-        if name := _first_of(STATE_FUNCTIONS - names, query, schema):
-            raise NeedsServer(f"it calls {name}()")
-        with self._sandboxes.take(session, schema, self._functions) as sandbox:
-            return sandbox.query(
-                query, arranged(query, values), found, self._progress.must_stop, authorizer
-            )
+    def _raise_own_error(self, statement: Statement) -> Flow[None]:
+        """Raise the error of a statement that is just wrong."""
+        if statement.kind is StatementKind.PRAGMA or self._is_nested:
+            return
+        schema, sandbox = (yield from schema_of(self._session)), self._client.open(self._session)
+        with sandbox.with_tables(schema, schema.objects):
+            if sandbox.copy.is_complete:
+                sandbox.compile(statement)
 
-    def _send(self, query: Statement, values: list[Value], locks: bool) -> Flow[Outcome]:
+    @property
+    def _is_nested(self) -> bool:
+        """Whether a function of the program runs this statement."""
+        return self._client.sandbox is not None and self._client.sandbox.is_busy
+
+    def _run(self, statement: Statement, rows: Rows) -> Flow[Outcome]:
+        session, root = self._session, statement.tree
+        if isinstance(root, tree.Unknown):
+            raise NeedsServer("the driver cannot read its syntax")
+        placement = yield from place(session, self._client, statement)
+        if self._is_nested and (placement.private or statement.kind is StatementKind.ATTACHMENT):
+            raise NeedsServer("a function runs it during another statement")
+        if len(rows) == 1:
+            bind_stored(rows[0])  # for its errors
+        if statement.kind is StatementKind.ATTACHMENT:
+            attach(self._client, self._client.open(session), statement, rows[0])
+            return Outcome()
+        if placement.target is not None or _sets_value(statement):
+            return (yield from self._write_private(with_numbers(statement), rows, placement))
+        if statement.is_dml:
+            return (yield from write_split(session, statement, rows, self._options, self._run_part))
+        if isinstance(root, tree.CreateTableAs):
+            return (yield from self._create_table(statement, rows[0]))
+        if statement.kind is StatementKind.DEFINITION:
+            raise NeedsServer("each node has to compute it for each later write")
+        return (yield from self._query(statement, [*rows[0]]))
+
+    def _run_part(self, statement: Statement, rows: Rows) -> Flow[Outcome]:
+        """Run the query of a split write, or its write of constants."""
+        cause = yield from client_cause(self._session, statement, self._options)
+        if cause is None:
+            return (yield from self._server(self._session, statement, rows, self._options))
+        if statement.kind is not StatementKind.READ:
+            raise NeedsServer("a trigger, a definition, ON CONFLICT or RETURNING needs that")
+        return (yield from self._query(statement, [*rows[0]]))
+
+    def _send(
+        self, query: Statement, values: Sequence[Value], locks: bool = False
+    ) -> Flow[Outcome]:
         if locks:
             query = parse_once(f"{query.text} FOR UPDATE")
-        return execute_with_state(self._session, query, [arranged(query, values)], self._options)
+        return self._server(self._session, query, [arranged(query, values)], self._options)
 
-    def _with_constants(self, query: Statement, values: list[Value], schema: Schema) -> Statement:
+    # Queries
+
+    def _query(self, given: Statement, values: list[Value]) -> Flow[Outcome]:
+        session, client = self._session, self._client
+        query = with_numbers(given)
+        if client.authorizer is None and query.kind is StatementKind.READ:
+            query, before = self._with_constants(query, values), query
+            if query is not before and not (yield from client_cause(session, query, self._options)):
+                return (yield from self._send(query, values, given.locks))
+        placement = yield from place(session, client, query)
+        schema = yield from self._schema_for(placement)
+        found = yield from self._fetch(query, values, placement, schema, given.locks)
+        sandbox = client.open(session)
+        if (
+            session.transaction is not None
+            and session.transaction.is_explicit
+            and {*placement.private.values()} - {TEMP}
+        ):
+            session.transaction.join(sandbox)  # it keeps its view of a file
+        with self._tables(sandbox, placement, schema, found):
+            self._set_rowid(sandbox, query)
+            columns, result = sandbox.execute(
+                query, arranged(query, values), client.must_stop, client.authorizer
+            )
+        return Outcome(columns or None, result, len(result))
+
+    def _schema_for(self, placement: Placement) -> Flow[Schema | None]:
+        """Return the schema if a statement may use the cluster. Else it sends nothing."""
+        if placement.shared or placement.shows_schema:
+            return (yield from schema_of(self._session, is_confirmed=True))
+        return None
+
+    def _fetch(
+        self,
+        statement: Statement,
+        values: list[Value],
+        placement: Placement,
+        schema: Schema | None,
+        locks: bool,
+    ) -> Flow[_Fetched]:
+        """Return all rows of the cluster that a statement can touch. It is a read like any other."""
+        session, names = self._session, self._client.names
+        roots = [statement.tree, *(view.definition for view in placement.views.values())]
+        unknown = operations_of(roots, schema) - names
+        if name := min(unknown & {"changes", "total_changes"}, default=None):
+            raise NeedsServer(f"it calls {name}()")
+        if schema is None or statement.kind in (StatementKind.PRAGMA, StatementKind.EXPLAIN):
+            return []
+        if name := min(unknown & session.database.capabilities.overridden, default=None):
+            raise NeedsServer(f"an extension of the server has replaced {name}")
+        # The server must not compare a column that an authorizer hides, or that only the client can compute.
+        is_narrow = self._client.authorizer is None and names.isdisjoint(
+            operations_of_columns(roots, schema)
+        )
+        covers = query_covers(
+            statement, values, schema, placement, client_names=names if is_narrow else None
+        )
+        if not covers:
+            return []
+        [texts] = (
+            yield from self._send(
+                fetch_statement(covers, session.database.capabilities), values, locks
+            )
+        ).rows
+        if session.has_text_factory:
+            check_texts([texts])  # the client's SQLite cannot get them
+        return [
+            (layout, rows_in_value(layout, text))
+            for layout, text in zip(covers.values(), texts, strict=True)
+        ]
+
+    @contextmanager
+    def _tables(
+        self,
+        sandbox: ConnectionSandbox,
+        placement: Placement,
+        schema: Schema | None,
+        found: _Fetched,
+        *,
+        keeps: bool = False,
+    ) -> Iterator[None]:
+        """Return a block in which the sandbox has the tables of a statement, with these rows."""
+        names = (
+            schema.objects if schema is not None and placement.shows_schema else placement.shared
+        )
+        with nullcontext() if schema is None else sandbox.with_tables(schema, names, keeps=keeps):
+            if schema is not None and placement.shows_schema and sandbox.copy.missing:
+                raise NeedsServer(f"the client's SQLite cannot read {sandbox.copy.missing[0].name}")
+            if found:
+                sandbox.load_all(found)
+            yield
+
+    def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
+        """Have last_insert_rowid() be that of the connection if a statement calls it, and else no rowid."""
+        rowid = self._session.state.last_insert_rowid if statement.calls_state else NO_ROWID
+        if rowid is None:
+            raise unknown_state("last_insert_rowid")
+        sandbox.sqlite.set_last_insert_rowid(rowid)
+
+    def _with_constants(self, query: Statement, values: list[Value]) -> Statement:
         """Compute the calls that have one result for all rows. Then the server can use its indexes."""
-        edits: list[Edit] = []
-        calls = self._constant_calls(query.tree)
-        for call in sorted(calls, key=lambda call: call.start):
+        client, edits = self._client, list[Edit]()
+
+        def is_constant(call: tree.Call, is_needed: bool) -> bool:
+            found = client.functions.find(call.function, len(call.arguments))
+            if found is None:
+                return call.function in MATH_FUNCTIONS
+            return found.kind == "scalar" and (found.is_deterministic or is_needed)
+
+        for call, is_needed in constant_calls(query.tree, is_constant):
             if edits and call.start < edits[-1].stop:
                 continue  # it is inside the last one
             single = parse_once(f"SELECT {query.text_of(call)}")
-            with self._sandboxes.take(self._session, schema, self._functions) as sandbox:
-                try:
-                    [[value]] = sandbox.query(
-                        single, arranged(single, values), (), self._progress.must_stop, None
-                    ).rows
-                except DatabaseError:
-                    if calls[call]:
-                        raise
-                    continue  # SQLite may never reach it: ? IS NULL OR name = f(?)
+            try:
+                [[value]] = client.open(self._session).execute(
+                    single, arranged(single, values), client.must_stop
+                )[1]
+            except DatabaseError:
+                if is_needed:
+                    raise
+                continue  # SQLite may never reach it: ? IS NULL OR name = f(?)
             edits.append(Edit(call.start, call.stop, add_value(values, value)))
         return rewrite(query, edits)
 
-    def _constant_calls(self, root: tree.Node) -> dict[tree.Call, bool]:
-        """Return the calls to compute first, and for each whether a virtual table of the server needs that."""
-        parts: list[tuple[tree.Node | None, bool]] = [
-            *((each.where, False) for each in root.walk(tree.Select)),
-            *(
-                (each.arguments, each.name.folded not in _IN_CLIENT)
-                for each in root.walk(tree.Table)
-            ),
-            *((each.pattern, True) for each in root.walk(tree.Like) if each.operator == "MATCH"),
-        ]
-        return {
-            call: is_needed
-            for part, is_needed in parts
-            for call in (part.walk(tree.Call) if part else ())
-            if self._is_constant(call, is_needed)
-        }
+    # Writes
 
-    def _is_constant(self, call: tree.Call, is_needed: bool) -> bool:
-        # SQLite passes the collation of an argument on to the result.
-        if call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate):
-            return False
-        found = [self._functions.find(c.function, len(c.arguments)) for c in call.walk(tree.Call)]
-        return all(
-            each and each.kind == "scalar" and (each.is_deterministic or is_needed)
-            for each in found
-        )
+    def _create_table(self, create: Statement, values: Row) -> Flow[Outcome]:
+        """Run a CREATE TABLE AS of the cluster, all or nothing."""
+        transaction = self._session.for_statement(writes=False)
+        if transaction is None:
+            return (
+                yield from in_own_transaction(
+                    self._session, lambda _: self._create_shared(create, values)
+                )
+            )
+        with transaction.all_or_nothing():
+            return (yield from self._create_shared(create, values))
 
-    def _write(self, write: Statement, rows: Sequence[Sequence[Value]]) -> Flow[Outcome]:
-        """Allow a write that finds no rows, as migrations do in a new database."""
-        session = self._session
-        if write.kind is not StatementKind.WRITE:
-            raise NeedsServer("it is a definition")
-        yield from apply_settings(session, write)
+    def _create_shared(self, given: Statement, values: Row) -> Flow[Outcome]:
+        """Have the sandbox tell the columns, and send the server a table with these, and its rows."""
+        session, create = self._session, with_numbers(given)
+        root = create.tree
+        assert isinstance(root, tree.CreateTableAs)
         schema = yield from schema_of(session, is_confirmed=True)
-        with self._sandboxes.take(session, schema, self._functions) as sandbox:
-            outcome = sandbox.compile(write)
-        session.for_statement()
-        for row in rows:
-            if (yield from self._query(_first_row(with_numbers(write)), [*row])).rows:
-                raise NeedsServer("it changes rows")
-        outcome.rowcount = outcome.changes = outcome.total_changes = 0
-        session.state.record(outcome)
+        if root.if_not_exists and root.name.folded in schema.objects:
+            return Outcome()
+        rows = (yield from self._query(parse_once(create.text_of(root.query)), [*values])).rows
+        placement, sandbox = (
+            (yield from place(session, self._client, create)),
+            self._client.open(session),
+        )
+        with sandbox.with_tables(schema, placement.shared):
+            sandbox.execute(_without_rows(create), values)
+            listed = parse_once("SELECT sql FROM main.sqlite_schema ORDER BY rowid DESC LIMIT 1")
+            [[definition]] = sandbox.execute(listed, ())[1]
+        state = copy(session.state)
+        yield from self._server(session, parse_once(str(definition)), [()], self._options)
+        if rows:
+            marks = ",".join("?" * len(rows[0]))
+            insert = parse_once(
+                f"INSERT INTO main.{quote_name(root.name.name.text)} VALUES ({marks})"
+            )
+            yield from self._server(session, insert, rows, self._options)
+        vars(session.state).update(vars(state))  # SQLite does not count these rows
+        return Outcome()
+
+    def _write_private(self, write: Statement, rows: Rows, placement: Placement) -> Flow[Outcome]:
+        """Write to TEMP or to an attached file, in the transaction of the connection if it has one."""
+        session, sandbox = self._session, self._client.open(self._session)
+        self._check_writable(write, placement, sandbox)
+        if isinstance(write.tree, tree.CreateTrigger) and placement.shared:
+            raise NeedsServer(
+                f"a TEMP trigger cannot use {min(placement.shared)}, which is not private"
+            )
+        if write.kind is StatementKind.MAINTENANCE:
+            with sandbox.opening_files():
+                sandbox.execute(write, rows[0], self._client.must_stop)
+            return Outcome()
+        yield from self._follow_foreign_keys(sandbox)
+        is_first = session.transaction is None
+        writes = write.is_dml and not (
+            session.mode.like_sqlite3 and begins_with_common_tables(write)
+        )
+        transaction = session.for_statement(writes=writes)
+        try:
+            outcome = yield from self._write_rows(write, rows, sandbox)
+        except Error as error:
+            if write.is_dml and not isinstance(error, InvalidStatementError):
+                session.state.changes = 0
+            if transaction is not None and transaction.joined and not sandbox.sqlite.in_transaction:
+                yield from transaction.resolve(error, {"ROLLBACK"})
+            elif transaction is not None and is_first and isinstance(error, InvalidStatementError):
+                transaction.discard()  # SQLite would not have begun it
+            raise
+        if write.is_dml and rows:
+            session.state.record(outcome)
+        return outcome
+
+    def _check_writable(
+        self, write: Statement, placement: Placement, sandbox: ConnectionSandbox
+    ) -> None:
+        """Raise the error of a connection that may only read. Warn of the first write to a file."""
+        session, target = self._session, placement.target or placement.private.get(write.tree)
+        if "query_only" in session.state.settings and not (
+            self._client.is_read_only and target == TEMP
+        ):
+            raise statement_error("attempt to write a readonly database")
+        path = sandbox.files.get(target or "")
+        if path and ("attached", path) not in session.database.warned:
+            session.database.warned.add(("attached", path))
+            warn(
+                f"{path} is an attached file, so what is written there is not replicated: keep it in the main "
+                "database, or back up that file",
+                NotReplicatedWarning,
+            )
+
+    def _follow_foreign_keys(self, sandbox: ConnectionSandbox) -> Flow[None]:
+        is_on = self._session.state.foreign_keys
+        if is_on is None and sandbox.has_foreign_keys:
+            schema = yield from current_schema(self._session)
+            is_on = schema is not None and schema.enforces_foreign_keys
+        if bool(is_on) != sandbox.enforces_foreign_keys:
+            sandbox.enforce_foreign_keys(bool(is_on))
+
+    def _write_rows(
+        self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
+    ) -> Flow[Outcome]:
+        """Run a write once for each row, all or nothing. The cluster is read first, since that takes time."""
+        session, placement = self._session, (yield from place(self._session, self._client, write))
+        schema = yield from self._schema_for(placement)
+        source = yield from self._source_on_server(write, rows, placement)
+        found: _Fetched = []
+        for row in rows if source is None and (schema is not None or write.calls_state) else ():
+            found += yield from self._fetch(write, [*row], placement, schema, False)
+        if session.transaction is not None:
+            session.transaction.join(sandbox)
+        is_many = schema is None and len(rows) > 1
+        with (
+            sandbox.with_tables(None, (), keeps=True) if is_many else nullcontext(),
+            self._tables(sandbox, placement, schema, found, keeps=True),
+        ):
+            if source is None:
+                return self._count(write, rows, sandbox)
+            return self._copy(write, rows[0], source, sandbox)
+
+    def _source_on_server(
+        self, write: Statement, rows: Rows, placement: Placement
+    ) -> Flow[Outcome | None]:
+        """Return the rows that a write copies, if the server can run its query. That has no limits."""
+        match write.tree:
+            case (
+                tree.Insert(with_=None, query=tree.Query() as root)
+                | tree.CreateTableAs(if_not_exists=False, query=root)
+            ) if len(rows) == 1 and placement.shared:
+                query = parse_once(write.text_of(root))
+                tables = {
+                    each for each in write.tree.walk(tree.Table) if each not in placement.private
+                }
+                if tables <= {*root.walk(tree.Table)} and not (
+                    yield from client_cause(self._session, query, self._options)
+                ):
+                    return (yield from self._send(query, rows[0]))
+        return None
+
+    def _copy(
+        self, write: Statement, values: Row, source: Outcome, sandbox: ConnectionSandbox
+    ) -> Outcome:
+        root = write.tree
+        assert isinstance(root, tree.Insert | tree.CreateTableAs)
+        assert root.query is not None
+        staged = sandbox.stage(len(source.columns or ()), source.rows)
+        if isinstance(root, tree.Insert):
+            insert = rewrite(write, [Edit(root.query.start, root.query.stop, staged)])
+            return self._count(insert, [arranged(insert, values)], sandbox)
+        sandbox.copy.accepts(
+            f"EXPLAIN {write.text_of(root.query)}"
+        )  # for the functions of the server
+        sandbox.execute(_without_rows(write), values)
+        table = write.text_of(root.name)  # without a database, TEMP comes first
+        sandbox.execute(parse_once(f"INSERT INTO {table} {staged}"), ())
+        return Outcome()
+
+    def _count(self, write: Statement, rows: Rows, sandbox: ConnectionSandbox) -> Outcome:
+        """Run a write in the sandbox, and return its outcome with all counts."""
+        sqlite, outcome = sandbox.sqlite, Outcome(is_complete=True)
+        self._set_rowid(sandbox, write)
+        total, rowid = sqlite.total_changes(), sqlite.last_insert_rowid()
+        if len(rows) == 1:
+            columns, outcome.rows = sandbox.execute(write, rows[0], self._client.must_stop)
+            outcome.columns, count = columns or None, sqlite.changes()
+        else:
+            count = sandbox.execute_many(write, rows, self._client.must_stop)
+        if write.is_dml:
+            outcome.rowcount, outcome.changes = count, sqlite.changes()
+            outcome.total_changes = sqlite.total_changes() - total
+            is_inserted = rowid != NO_ROWID and count and isinstance(write.tree, tree.Insert)
+            if is_inserted or sqlite.last_insert_rowid() != rowid:
+                outcome.lastrowid = sqlite.last_insert_rowid()
         return outcome
 
 
-def _first_row(write: Statement) -> Statement:
-    """Return a query that has a row if a write finds one. Raises NeedsServer."""
-    match node := write.tree:
-        case tree.Insert(query=tree.Query() as query):
-            source = f"({write.text_of(query)})"
-        case tree.Update() | tree.Delete():
-            source = write.text_of(node.target)
-            if isinstance(node, tree.Update) and node.from_:
-                source += f", {write.text[node.from_.sources[0].start : node.from_.stop]}"
-            if node.where:
-                source += f" WHERE {write.text_of(node.where)}"
-        case _:
-            raise NeedsServer("it changes rows")
-    common = write.text_of(node.with_) if node.with_ else ""
-    return parse_once(f"{common} SELECT 1 FROM {source} LIMIT 1")
+def _sets_value(statement: Statement) -> bool:
+    """Return whether this is a PRAGMA that writes into its database."""
+    return statement.kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.WRITE
+
+
+def _without_rows(create: Statement) -> Statement:
+    """Return a CREATE TABLE AS that makes the same columns, and does not run its query."""
+    root = create.tree
+    assert isinstance(root, tree.CreateTableAs)
+    return parse_once(
+        f"{create.text[: root.query.start]} SELECT * FROM ({create.text_of(root.query)}) LIMIT 0"
+    )

@@ -21,6 +21,7 @@ from pyrqlite._database.read import read, read_plain
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import KeysOffError, change_database, write
+from pyrqlite._engine.client_run import execute_anywhere
 from pyrqlite._engine.control import control
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import (
@@ -61,7 +62,7 @@ def execute(
     if session.options.name is not None and database_name.needs_check(session):
         return _execute_after_check(session, sql, parameters, options)
     statement = parse(sql)
-    if not statement.is_stateless or session.state.settings or options.queue:
+    if not statement.is_stateless or session.state.settings or options.queue or session.client:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
     if (transaction := session.for_statement(writes=False)) is not None:
         return execute_in(
@@ -93,7 +94,26 @@ def execute_many(
 def execute_with_state(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
-    """Run a statement that may use or change the state of its connection: settings, counts, locks."""
+    """Run a statement that may use or change the state of its connection: settings, counts, locks, TEMP objects."""
+    if session.client is not None or statement.is_temporary:
+        return _execute_anywhere(session, statement, rows, options)
+    return (_write_rows if statement.is_dml else _dispatch)(session, statement, rows, options)
+
+
+def _execute_anywhere(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    if statement.calls_state:
+        yield from _find_last_rowid(session, statement)
+    return (yield from execute_anywhere(session, statement, rows, options, _execute_on_server))
+
+
+def _execute_on_server(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    is_plain = statement.is_stateless and not (session.state.settings or options.queue)
+    if is_plain and session.for_statement(writes=False) is None:
+        return read(session, statement.bind(rows[0]), options)
     return (_write_rows if statement.is_dml else _dispatch)(session, statement, rows, options)
 
 
@@ -108,7 +128,7 @@ def _write_rows(
         yield from _find_last_rowid(session, statement)
     given = statement
     try:
-        if statement.is_temporary or state.settings:
+        if state.settings:
             statement = yield from _admit(session, statement, options)
         flow = _in_transaction(session, statement, rows, options, not options.queue)
         outcome = yield from flow or _write_at_once(session, statement, rows, options)

@@ -21,6 +21,7 @@ from pyrqlite._database.write import change_database, send_with_versions
 from pyrqlite._database.write_request import WriteForm
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
+from pyrqlite._engine.placement import may_need_client
 from pyrqlite._engine.script_state import ScriptState
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import (
@@ -71,11 +72,31 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
     An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
     transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
     before it and what comes after it are applied separately. So are the parts with foreign keys off and on.
+
+    If it uses what only the client has, its statements run one by one, as in `sqlite3`.
     """
     session.drop_refused()
     yield from commit_open(session)
-    yield from _run(session, [parse(text) for text in split(script)], options)
+    statements = [parse(text) for text in split(script)]
+    for statement in statements:
+        if (yield from may_need_client(session, statement, options)):
+            yield from _one_by_one(session, statements, options)
+            break
+    else:
+        yield from _run(session, statements, options)
     return Outcome()
+
+
+def _one_by_one(
+    session: EngineSession, statements: Sequence[Statement], options: CallOptions
+) -> Flow[None]:
+    mode, options = session.mode, replace(options, queue=False, wait=False)
+    session.mode = replace(mode, autocommit=True)
+    try:
+        for statement in statements:
+            yield from execute(session, statement.text, None, options)
+    finally:
+        session.mode = mode
 
 
 def _run(

@@ -7,6 +7,7 @@ from typing import Protocol
 from weakref import ref
 
 from pyrqlite._database.session import Session
+from pyrqlite._engine.client_state import ClientState
 from pyrqlite._plan.access import Access
 from pyrqlite._transaction.transaction import COMMITTING, ENDED, IDLE, REFUSED, Transaction
 from pyrqlite._transport.io import Flow
@@ -31,7 +32,14 @@ class EngineSession(Session):
     """A session that decides which transaction a statement belongs to."""
 
     streams: set[ref[OpenStream]] = field(default_factory=set)
+    client: ClientState | None = None
     _transaction: Transaction | None = None
+
+    def client_state(self) -> ClientState:
+        """Return `client`, which most connections never need."""
+        if self.client is None:
+            self.client = ClientState()
+        return self.client
 
     @property
     def transaction(self) -> Transaction | None:

@@ -21,6 +21,7 @@ from pyrqlite._database.read import read, send_read
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome, send_statements
 from pyrqlite._engine.execute import execute, execute_with_state
+from pyrqlite._engine.placement import may_need_client
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._engine.settings import apply_settings
 from pyrqlite._forks import cached_property, with_lock
@@ -235,6 +236,8 @@ def _pager(
     """Return what reads a query in pages; None if it has to be one read."""
     # A key that is not UTF-8 could not be sent back.
     if not statement.is_stateless or options.queue or session.has_text_factory:
+        return None
+    if (yield from may_need_client(session, statement, options)):
         return None
     transaction = session.for_statement(writes=False)
     # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.

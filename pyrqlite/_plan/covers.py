@@ -235,7 +235,7 @@ class Layout:
     def insert(self) -> str:
         """The statement that stores a fetched row."""
         names, marks = ", ".join(map(quote_name, self.columns)), ",".join("?" * len(self.columns))
-        return f"INSERT OR ABORT INTO {quote_name(self.name)} ({names}) VALUES ({marks})"
+        return f"INSERT OR ABORT INTO main.{quote_name(self.name)} ({names}) VALUES ({marks})"
 
     def _pack(self, packing: str) -> str:
         rowid = fold(self.table.rowid_name or "")

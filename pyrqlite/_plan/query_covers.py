@@ -1,4 +1,4 @@
-"""The covers with all rows that a query can touch, for one fetch. It is pure.
+"""The covers with all rows that a statement of the client can read, for one fetch.
 
 The scans are those of a transaction's sandbox. Here the server also follows their links, by subqueries. So the
 rows are of one moment, and the fetch is an ordinary read: it sees own writes, and a commit validates it.
@@ -6,15 +6,21 @@ rows are of one moment, and the fetch is an ordinary read: it sees own writes, a
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
 
 from pyrqlite._plan.alike import check_alike
-from pyrqlite._plan.clauses import has_subquery
+from pyrqlite._plan.clauses import Operand, has_subquery
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, layouts_of
 from pyrqlite._plan.overrides import operations_in
+from pyrqlite._plan.placement import TEMP, Placement
 from pyrqlite._plan.rewrite import add_value
 from pyrqlite._plan.scans import Link, Scan, Scans
-from pyrqlite._plan.terms import Scope, ScopeEntry
+from pyrqlite._plan.terms import Cell, Scope, ScopeEntry, compare_alike
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import DATE_FUNCTIONS
 from pyrqlite._sql.identifiers import quote_name
@@ -22,35 +28,52 @@ from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite.types import Value
 
+_MOST_LISTED = 1000  # more values of a private table travel as one JSON text
+_MOST_VALUES = 200_000
+
 
 def query_covers(
-    query: Statement, values: list[Value], schema: Schema, *, local_names: frozenset[str] | None
+    statement: Statement,
+    values: list[Value],
+    schema: Schema,
+    placement: Placement,
+    *,
+    client_names: frozenset[str] | None,
 ) -> dict[Cover, Layout]:
-    """Return the covers of a query with numbered placeholders, and add their values to its own.
+    """Return the covers of a statement with numbered placeholders, and add their values to its own.
 
-    The server evaluates no condition with one of the `local_names`; with None, none at all. Raises NeedsServer.
+    It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
+    none at all. Raises NeedsServer.
     """
 
     class QueryScans(_QueryScans):
-        names, given = local_names or frozenset(), values
+        names, given, places = client_names or frozenset(), values, placement
 
     try:
-        scans = QueryScans(query.tree, query.text, schema, layouts_of(schema).__getitem__).all
+        scans = QueryScans(
+            statement.tree, statement.text, schema, layouts_of(schema).__getitem__
+        ).all
     except RecursionError:
         raise NeedsServer("its queries are nested too deeply") from None
-    if local_names is None:
+    scans = [scan for scan in scans if not isinstance(scan, _PrivateScan)]
+    if client_names is None:
         scans = [Scan(scan.layout) for scan in scans]
 
+    def among(term: Sequence[Operand] | Link) -> str | None:
+        if not isinstance(term, Link):
+            return ",".join(add_value(values, each.value(values)) for each in term)
+        if isinstance(term.scan, _PrivateScan):
+            return term.scan.listed(term.column, placement, values)
+        return f"SELECT {quote_name(term.column)} FROM {cover(term.scan).source}"
+
+    @cache
     def cover(scan: Scan) -> Cover:
         if scan.condition:  # it has the terms too
             return Cover(scan.layout.name, condition=scan.condition)
-        conditions = []
-        for name, term in scan.terms.items():
-            if isinstance(term, Link):
-                among = f"SELECT {quote_name(term.column)} FROM {cover(term.scan).source}"
-            else:
-                among = ",".join(add_value(values, each.value(values)) for each in term)
-            conditions.append(f"{quote_name(name)} IN ({among})")
+        lists = {name: among(term) for name, term in scan.terms.items()}
+        conditions = [
+            f"{quote_name(name)} IN ({each})" for name, each in lists.items() if each is not None
+        ]
         head = "WHERE " if conditions else ""
         return Cover(scan.layout.name, condition=head + " AND ".join(conditions))
 
@@ -62,11 +85,103 @@ def query_covers(
     }
 
 
+@dataclass(eq=False)
+class _PrivateScan(Scan):
+    """All rows of a private table. They are in the sandbox, and only lead to rows of the cluster."""
+
+    database: str = ""
+
+    def listed(self, column: str, placement: Placement, values: list[Value]) -> str | None:
+        """Return SQL for the values in a column, to go inside of IN; None if they are too many."""
+        found = placement.objects.distinct(
+            self.database, self.layout.name, column, _MOST_VALUES + 1
+        )
+        if len(found) <= _MOST_LISTED:
+            return ",".join(add_value(values, each) for each in found)
+        is_exact = all(
+            type(each) is int or (type(each) is str and each.isprintable()) for each in found
+        )
+        if len(found) > _MOST_VALUES or not is_exact:
+            return None
+        return f"SELECT value FROM temp.json_each({add_value(values, json.dumps(found))})"
+
+
 class _QueryScans(Scans):
-    """The scans of a query that only the client can run, so that it need not run alike on the server."""
+    """The scans of a statement that only the client can run, so that it need not run alike on the server."""
 
     names: frozenset[str]
-    given: Sequence[Value]
+    given: list[Value]
+    places: Placement
+
+    def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
+        """Add a write to a private table, as the SELECT that finds its rows."""
+        from_ = write.from_ if isinstance(write, tree.Update) else None
+        target = self._private_entry(write.target, (write.target.alias or write.target.name).folded)
+        scope = Scope([target, ScopeEntry("")] if from_ else [target])
+        if from_ is not None:
+            self._select(tree.Select(False, [], from_, None, [], None, []), None)
+        self._join([target])
+        for node in write.children():
+            if node is not from_:
+                self._visit(node, scope)
+
+    def _source(self, relation: Any, alias: tree.Name | None) -> ScopeEntry:
+        if isinstance(relation, tree.Table) and (
+            relation in self.places.private or relation in self.places.catalogs
+        ):
+            return self._private_entry(relation, (alias or relation.name).folded)
+        return super()._source(relation, alias)
+
+    def _private_entry(self, relation: tree.Table | tree.Target, alias: str) -> ScopeEntry:
+        name, database = relation.name.folded, self.places.private.get(relation)
+        if database == TEMP and (view := self.places.views.get(name)):
+            self.all += type(self)(view.definition, view.sql, self._schema, self._layout).all
+        elif (
+            database
+            and name not in self._common
+            and (table := self.places.objects.table(database, name))
+        ):
+            with suppress(NeedsServer):
+                return self._entry(alias, _PrivateScan(Layout(table), database=database))
+        return ScopeEntry(alias)
+
+    def _join(self, sources: Sequence[ScopeEntry]) -> None:
+        """Begin with the private tables: the client has their rows."""
+        private = [each for each in sources if isinstance(self._scan_of.get(each), _PrivateScan)]
+        self.all += map(self._scan_of.__getitem__, private)
+        super()._join([each for each in sources if each not in private])
+
+    def _in_private(
+        self, condition: tree.Expression, source: ScopeEntry, scope: Scope
+    ) -> str | None:
+        """Return a condition for the server that holds if `x IN (SELECT y FROM private ...)` does."""
+        match condition:
+            case tree.In(
+                operand,
+                False,
+                tree.Subquery(tree.Query(with_=None, select=tree.Select() as select)),
+            ) if isinstance(cell := scope.resolve(operand), Cell) and cell.entry is source:
+                match select:
+                    case tree.Select(
+                        columns=[tree.ResultColumn(value)],
+                        from_=tree.From([tree.Source(relation=tree.Table() as table, alias=alias)]),
+                    ) if (
+                        table in self.places.private and table.name.folded not in self.places.views
+                    ):
+                        inner = self._private_entry(table, (alias or table.name).folded)
+                        other, scan = Scope([inner]).resolve(value), self._scan_of.get(inner)
+                        if (
+                            isinstance(other, Cell)
+                            and isinstance(scan, _PrivateScan)
+                            and compare_alike(cell.table, cell.column, other.table, other.column)
+                        ):
+                            listed = scan.listed(other.column.name, self.places, self.given)
+                            return (
+                                None
+                                if listed is None
+                                else f"{quote_name(cell.column.name)} IN ({listed})"
+                            )
+        return None
 
     def _check(self, node: tree.Node) -> None:
         if isinstance(node, tree.Unknown):
@@ -84,6 +199,9 @@ class _QueryScans(Scans):
             for part in tree.conjuncts(where)
             if self._is_for_server(part, scope)
         ]
+        parts += filter(
+            None, (self._in_private(part, source, scope) for part in tree.conjuncts(where))
+        )
         if parts and (scan := self._scan_of.get(source)) is not None:
             scan.condition = f"AS {quote_name(source.alias)} WHERE {' AND '.join(parts)}"
 

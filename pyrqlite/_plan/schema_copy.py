@@ -91,14 +91,15 @@ class SchemaCopy:
 
 
 def empty_copy(
-    encoding: str, cached_statements: int = 0, *, is_in_file: bool = False
+    encoding: str, cached_statements: int = 0, *, is_in_file: bool = False, reads_uris: bool = False
 ) -> SchemaCopy:
     """Return a database without objects, which reads SQL as the server does. Its file, if any, is temporary."""
     import apsw
 
     # An authorizer is only asked when a statement is compiled, so by default none comes from a cache.
+    flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLITE_OPEN_URI * reads_uris
     connection = apsw.Connection(
-        "" if is_in_file else ":memory:", statementcachesize=cached_statements
+        "" if is_in_file else ":memory:", flags, statementcachesize=cached_statements
     )
     # The SQL comes from the server. It must not reach the client's files.
     connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)

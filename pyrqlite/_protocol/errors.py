@@ -18,9 +18,10 @@ class _Rule(NamedTuple):
 
 # Functions of SQLite's math extension, which rqlited is built without.
 _MATH = (
-    "acosh?|asinh?|atan[2h]?|ceil|ceiling|cosh?|degrees|exp|floor|ln|log|log10|log2|mod|pi|pow|power|"
-    "radians|sinh?|sqrt|tanh?|trunc"
+    "acos|acosh|asin|asinh|atan|atan2|atanh|ceil|ceiling|cos|cosh|degrees|exp|floor|ln|log|log10|log2|mod|pi|pow|"
+    "power|radians|sin|sinh|sqrt|tan|tanh|trunc"
 )
+MATH_FUNCTIONS = frozenset(_MATH.split("|"))
 
 _EXTENSION_HAS_IT = "start rqlited with -extensions-path and an extension that has it"
 
@@ -107,16 +108,20 @@ def refuse_with(message: str) -> str:
     return f"json_extract('{{}}', 'pyrqlite refuses: {message}')"  # a valid path begins with $
 
 
-def statement_error(text: str) -> errors.DatabaseError:
+def statement_error(text: str, *, is_of_server: bool = True) -> errors.DatabaseError:
     """Return the error of one statement: OperationalError if no rule matches, as in `sqlite3`."""
     if refusal := _REFUSAL.search(text):
         return errors.NotSupportedError(refusal[1])
     for rule in _RULES:
         if re.search(rule.pattern, text):
-            error = rule.error(f"{text} ({rule.advice})" if rule.advice else text)
+            error = rule.error(f"{text} ({rule.advice})" if rule.advice and is_of_server else text)
             error.sqlite_errorname = rule.sqlite_errorname
             error.sqlite_errorcode = rule.sqlite_errorcode
-            if text.startswith(("no such function", "no such collation")) and not rule.advice:
+            if (
+                text.startswith(("no such function", "no such collation"))
+                and is_of_server
+                and not rule.advice
+            ):
                 error.add_note(
                     f"The server cannot call Python: compute it in the program, or {_EXTENSION_HAS_IT}."
                 )

@@ -17,6 +17,8 @@ from pyrqlite.types import Value
 if TYPE_CHECKING:
     import apsw
 
+Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
+
 _MOST_ARGUMENTS = 127
 
 
@@ -53,8 +55,13 @@ class Functions:
         """Return the function that a call with so many arguments means."""
         return self._all.get((name, count)) or self._all.get((name, -1))
 
-    def define_in(self, sqlite: apsw.Connection) -> None:
-        """Register all of them."""
+    def define_in(self, sqlite: apsw.Connection, old: Functions) -> None:
+        """Register all of them in place of the `old` ones."""
+        for name, count in old._all.keys() - self._all.keys():
+            if count is None:
+                sqlite.create_collation(name, None)
+            else:
+                sqlite.create_scalar_function(name, None, count)
         for (name, count), (kind, callback, is_deterministic) in self._all.items():
             if count is None:
                 sqlite.create_collation(name, partial(_compare, callback))

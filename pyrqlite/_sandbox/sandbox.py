@@ -31,13 +31,15 @@ class Sandbox:
         # The identities of the server's rows, in order. A row is loaded once: it may have been deleted since.
         self.loaded: dict[tuple[Value, ...], None] = {}
 
-    def run(self, text: str, values: Row = ()) -> tuple[Columns, list[tuple[Any, ...]]]:
+    def run(
+        self, text: str, values: Row = (), *, can_cache: bool = True
+    ) -> tuple[Columns, list[tuple[Any, ...]]]:
         """Return the columns and the rows of a statement. Raises the errors of apsw."""
         columns: Columns = []
         cursor = self.sqlite.cursor()
         cursor.exec_trace = partial(_take_columns, columns, True)
         try:
-            return columns, cursor.execute(text, tuple(values)).fetchall()
+            return columns, cursor.execute(text, tuple(values), can_cache=can_cache).fetchall()
         finally:
             cursor.close(force=True)
 
@@ -47,7 +49,7 @@ class Sandbox:
         cursor = self.sqlite.cursor()
         cursor.exec_trace = partial(_take_columns, columns, False)
         with suppress(apsw.ExecTraceAbort):
-            cursor.execute(text, [None] * placeholders)
+            cursor.execute(text, [None] * placeholders, can_cache=False)
         return columns
 
     def load(self, layout: Layout, rows: Iterable[Row], table: Table | None = None) -> list[Row]:

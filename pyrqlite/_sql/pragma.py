@@ -183,7 +183,7 @@ def refuse(statement: Statement) -> None:
     if statement.kind is StatementKind.ATTACHMENT:
         raise NotSupportedError(
             "ATTACH and DETACH change one connection of a node, and rqlite has one database: "
-            "use a cluster of its own for each database"
+            "use a cluster of its own for each database, or attach a local file with pyrqlite.sqlite3"
         )
     if (
         statement.verb == "VACUUM"
@@ -195,8 +195,7 @@ def refuse(statement: Statement) -> None:
         )
     if statement.is_temporary:
         raise NotSupportedError(
-            "TEMP objects belong to one connection, and are gone when a node restarts: use an ordinary "
-            "table, or keep the data in the program"
+            "TEMP objects belong to one connection, so a node cannot have them: run this with execute()"
         )
     if statement.kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.CONNECTION:
         name = pragma_name(statement)

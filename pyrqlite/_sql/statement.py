@@ -281,5 +281,8 @@ def _is_temporary(statement: Statement) -> bool:
         case tree.Unknown():  # `temp.x` may be a column, but nothing says so
             names = [fold(token.name) for token in statement.tokens]
             return not _TEMPORARY.isdisjoint(pairwise(names))
-    schemas = (name.schema for name in statement.tree.walk(tree.ObjectName))
+    functions = {table.name for table in statement.tree.walk(tree.Table) if table.arguments}
+    schemas = (
+        name.schema for name in statement.tree.walk(tree.ObjectName) if name not in functions
+    )
     return any(schema is not None and schema.folded == "temp" for schema in schemas)

@@ -20,7 +20,6 @@ from pyrqlite._transport.io import Flow
 
 # Runs a statement in the transaction, once for each row of values.
 Run = Callable[[Statement, Rows], Flow[Outcome]]
-_SAVEPOINT = "_pyrqlite_split"
 
 
 def run_split(
@@ -44,20 +43,11 @@ def run_split(
             constants.append(bound)
         return (yield from run(write, constants))
     assert transaction is not None
-    transaction.check_usable()
-    transaction.savepoint(_SAVEPOINT)
-    try:
-        total = Outcome(rowcount=0, total_changes=0)
+    total = Outcome(rowcount=0, total_changes=0)
+    with transaction.all_or_nothing():
         for values in rows:
             write, bound = yield from _constants(session, transaction, split, values, run)
             _add(total, (yield from run(write, [bound])))
-    except BaseException:
-        if transaction.takes_statements:
-            transaction.rollback_to(_SAVEPOINT)
-        raise
-    finally:
-        if transaction.log.has_savepoint(_SAVEPOINT):
-            transaction.log.release(_SAVEPOINT)
     return total
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._cluster.names import ClusterMovedError
 from pyrqlite._database.dry_run import DryRun, dry_run
@@ -47,12 +47,17 @@ from pyrqlite.errors import (
     Error,
     NotSupportedError,
     OperationalError,
+    OutcomeUnknownError,
     RowcountWarning,
     SerializationError,
 )
 from pyrqlite.events import record_commit
 
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.connection_sandbox import ConnectionSandbox
+
 T = TypeVar("T")
+_OF_STATEMENT = "_pyrqlite_statement"
 
 
 class Status(enum.Enum):
@@ -73,6 +78,9 @@ IDLE, ACTIVE, FAILED, COMMITTING, REFUSED, ENDED = Status
 
 class Transaction:
     """One transaction of a session. Only this class sets its fields."""
+
+    # The connection's sandbox, once the transaction has used TEMP objects or attached files there.
+    joined: ConnectionSandbox | None = None
 
     def __init__(
         self,
@@ -204,7 +212,9 @@ class Transaction:
         try:
             if self.error is not None:
                 raise self.error
-            yield from commit.run()
+            yield from (
+                commit.run() if self.joined is None else self._commit_both(commit, self.joined)
+            )
         except SerializationError as error:
             is_lost = True
             self._remember_conflict(error)
@@ -215,6 +225,27 @@ class Transaction:
             self.conflicts = commit.conflicts or int(is_lost)
             record_commit(self.conflicts)
         self._session.has_conflicted = self._session.has_failed_write = False
+
+    def _commit_both(self, commit: Commit, sandbox: ConnectionSandbox) -> Flow[None]:
+        """Commit the cluster's writes, and then the private ones. A crash between the two loses the latter."""
+        try:
+            sandbox.prepare_commit()
+        except Error:
+            yield from self.lock.release()
+            raise
+        try:
+            yield from commit.run()
+        except RowcountWarning:  # a filter has made it an error, but all is applied
+            sandbox.commit()
+            raise
+        try:
+            sandbox.commit()
+        except Error as error:
+            partial = OutcomeUnknownError(
+                f"the cluster has committed, but an attached file has not: {error}"
+            )
+            partial.applied = True
+            raise partial from None
 
     def _remember_conflict(self, error: SerializationError) -> None:
         """Let the next transaction read at the leader, and lock what this one had a conflict about."""
@@ -245,6 +276,9 @@ class Transaction:
         self._leave(ENDED)
         self.lock.abandon()
         self._close_workspace()
+        if self.joined is not None:
+            sandbox, self.joined = self.joined, None
+            sandbox.rollback()
 
     def _close_workspace(self) -> None:
         workspace, self.workspace = self.workspace, None
@@ -276,11 +310,47 @@ class Transaction:
             if len(resolutions) == 1 and not self._is_block:
                 self.rollback()
 
+    # Private tables
+
+    def join(self, sandbox: ConnectionSandbox) -> None:
+        """Have the next statement in the connection's sandbox belong to this transaction."""
+        self.check_usable()
+        self.joined, self.is_explicit = sandbox, True  # now it waits for a commit
+        sandbox.join(len(self.log.savepoints))
+
+    def leave_to_parent(self) -> None:
+        """Prevent that a forked process commits what its parent commits too."""
+        joined, self.joined = self.joined, None
+        if joined is not None or self.log.writes:
+            self.fail(
+                OperationalError(
+                    "this transaction was open at the fork, and belongs to the parent process; this process has "
+                    "applied nothing. Open a connection after the fork"
+                )
+            )
+
     # Savepoints
+
+    @contextmanager
+    def all_or_nothing(self) -> Iterator[None]:
+        """Return a block whose writes are undone if it raises an error."""
+        self.check_usable()
+        self.savepoint(_OF_STATEMENT)
+        try:
+            yield
+        except BaseException:
+            if self.takes_statements:
+                self.rollback_to(_OF_STATEMENT)
+            raise
+        finally:
+            if self.log.has_savepoint(_OF_STATEMENT):
+                self.log.release(_OF_STATEMENT)
 
     def savepoint(self, name: str) -> None:
         """Set a savepoint."""
         with self._failing_if_interrupted():
+            if self.joined is not None:
+                self.joined.keep_savepoints(len(self.log.savepoints))
             self.log.savepoint(name)
 
     def release(self, name: str) -> Flow[None]:
@@ -294,6 +364,8 @@ class Transaction:
         """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
         with self._failing_if_interrupted():
             undone = self.log.rollback_to(name)
+            if self.joined is not None:
+                self.joined.rollback_to(len(self.log.savepoints))
             if self.workspace is not None:
                 self.workspace.show_undone(undone)
             self.schema = self._earlier_schema = None

@@ -1,4 +1,4 @@
-"""Queries with functions, aggregates and collations of the program."""
+"""Statements with functions, aggregates and collations of the program."""
 
 from __future__ import annotations
 
@@ -16,6 +16,9 @@ from pyrqlite._plan.covers import Limits
 from tests.compat.conftest import Compare
 from tests.support.servers import RunningServer
 from tests.transactions.clients import counting
+
+# A split write finds the rows of a table without a key by their rowids.
+pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
 
 
 class Sum:
@@ -201,12 +204,11 @@ def test_other_queries_cost_no_more(connection: sqlite3.Connection) -> None:
 @pytest.mark.parametrize(
     "sql",
     [
-        "INSERT INTO log VALUES (shout('a'))",
-        "INSERT INTO log SELECT upper(id) FROM customer",
-        "UPDATE log SET what = upper(what)",
-        "DELETE FROM log WHERE shout(what) = '9D'",
-        "CREATE TABLE made AS SELECT upper(what) FROM log",
-        "CREATE INDEX loud ON log (upper(what))",
+        "INSERT INTO log VALUES ('a') RETURNING shout(what)",
+        "INSERT INTO customer (id) VALUES ('9d') ON CONFLICT DO UPDATE SET name = shout(name)",
+        "UPDATE log SET what = (SELECT shout(max(what)) FROM log AS l WHERE l.what < log.what)",
+        "UPDATE search SET name = shout(name)",
+        "CREATE INDEX loud ON log (pure(what))",
         "SELECT shout(name) FROM search",
         "SELECT shout(changes())",
     ],
@@ -214,7 +216,7 @@ def test_other_queries_cost_no_more(connection: sqlite3.Connection) -> None:
 def test_an_error_names_the_function(connection: sqlite3.Connection, sql: str) -> None:
     before = [*connection.iterdump()]
     for run in (connection.execute, connection.executescript):
-        with pytest.raises(sqlite3.OperationalError, match=r"cannot call (shout|upper)"):
+        with pytest.raises(sqlite3.OperationalError, match=r"cannot call (shout|upper|pure)"):
             run(sql)
     connection.commit()
     assert [*connection.iterdump()] == before
@@ -228,6 +230,56 @@ def test_a_trigger_does_not_call_the_built_in_function(connection: sqlite3.Conne
         connection.executescript(f"{trigger}; INSERT INTO empty VALUES (1)")
     with pytest.raises(sqlite3.OperationalError, match="cannot call upper"):
         connection.executemany("INSERT INTO empty VALUES (?)", [(1,)])
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "INSERT INTO log VALUES (shout(?)), (counter())",
+        "INSERT INTO customer (id, name) SELECT shout(id) || ?, upper(name) FROM customer ORDER BY id",
+        "UPDATE customer SET secret = shout(name || ?) WHERE name REGEXP '^[Ab]'",
+        "UPDATE sale SET photo = kinds(price, photo, ?) WHERE customer = pure('6F1E')",
+        "DELETE FROM log WHERE shout(what) IN ('9D', ?) RETURNING what",
+        "UPDATE sale SET price = -length(shout(customer || ?))",
+        "UPDATE log SET what = fails(?)",
+        "CREATE TABLE made AS SELECT upper(what), price, ? AS mark FROM log, sale",
+    ],
+)
+@pytest.mark.parametrize("level", ["", None])
+def test_a_write_has_the_effect_of_sqlite(compare: Compare, sql: str, level: str | None) -> None:
+    def run(each: Any) -> Any:
+        each.isolation_level = level
+        cursor = each.execute(sql, ("x",))
+        return cursor.fetchall(), cursor.rowcount, each.in_transaction
+
+    compare(run)
+    compare(lambda each: each.commit())
+    for table in ("log", "customer", "sale", "search", "made", "pragma_table_info('made')"):
+        compare(lambda each, table=table: each.execute(f"SELECT * FROM {table}"))  # type: ignore[misc]
+
+
+def test_each_row_of_executemany_sees_the_earlier_ones(compare: Compare) -> None:
+    sql = "UPDATE customer SET name = upper(name) || ? WHERE id = ?"
+    assert (
+        compare(lambda each: each.executemany(sql, [(1, "9d"), (2, "9d"), (3, "")]).rowcount) == 2
+    )
+    compare(lambda each: each.execute("SELECT name FROM customer ORDER BY id"))
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT mod(-7, 2), sqrt(?)",
+        "SELECT number, ceil(price), ln(number + ?) FROM sale WHERE floor(price) < 9 ORDER BY 1, 2",
+        "SELECT root FROM roots WHERE root < ? ORDER BY 1",
+        "UPDATE sale SET price = pow(price, 0.5) WHERE number < ?",
+        "SELECT sqrt(?, 1)",
+    ],
+)
+def test_the_mathematical_functions_exist(compare: Compare, sql: str) -> None:
+    compare(lambda each: each.execute("CREATE VIEW roots AS SELECT sqrt(price) AS root FROM sale"))
+    compare(lambda each: each.execute(sql, (4,)))
+    compare(lambda each: each.execute("SELECT price FROM sale ORDER BY 1"))
 
 
 @pytest.mark.parametrize(

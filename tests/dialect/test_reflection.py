@@ -118,10 +118,13 @@ def test_what_is_not_committed(filled: Engine) -> None:
     assert len(inspect(filled).get_columns("parent")) == 2
 
 
-def test_temporary_tables_are_refused(engine: Engine) -> None:
+def test_a_temporary_table_is_reflected(engine: Engine) -> None:
     table = Table("t", MetaData(), sa.Column("id", sa.Integer), prefixes=["TEMPORARY"])
-    with pytest.raises(sa.exc.NotSupportedError, match=r"(?i)temp"):
-        table.create(engine)
+    with engine.connect() as connection, engine.connect() as other:
+        table.create(connection)
+        assert Table("t", MetaData(), autoload_with=connection).columns.keys() == ["id"]
+        assert sa.inspect(connection).get_temp_table_names() == ["t"]
+        assert not sa.inspect(other).has_table("t")
 
 
 ODD = """

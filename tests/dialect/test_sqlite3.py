@@ -9,7 +9,18 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-from sqlalchemy import Connection, Engine, create_engine, event, select, text, update
+from sqlalchemy import (
+    Connection,
+    Engine,
+    String,
+    cast,
+    create_engine,
+    event,
+    func,
+    select,
+    text,
+    update,
+)
 from sqlalchemy.exc import OperationalError
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
@@ -162,3 +173,24 @@ def test_failed_commit_leaves_the_pool_of_asyncio_clean(
         await pooled.dispose()
 
     asyncio.run(main())
+
+
+def test_it_has_the_functions_of_sqlite(engine: Engine) -> None:
+    def run(connection: Connection) -> list[Any]:
+        matches = cast(Counter.value, String).regexp_match("^0")
+        connection.execute(
+            update(Counter).where(matches).values(value=func.pow(Counter.value + 3, 2))
+        )
+        found = [connection.scalar(select(Counter.value).where(~matches))]
+        connection.rollback()
+        return found
+
+    async def in_asyncio() -> list[Any]:
+        other = create_async_engine(engine.url)
+        async with other.connect() as connection:
+            found = await connection.run_sync(run)
+        await other.dispose()
+        return found
+
+    with engine.connect() as connection:
+        assert run(connection) == asyncio.run(in_asyncio()) == [9]

@@ -155,11 +155,10 @@ class TestTemporaryTables:
 
     @pytest.mark.parametrize("autocommit", [True, False])
     def test_the_driver_makes_none(self, stated: RqlitedCluster, autocommit: bool) -> None:
-        with (
-            connected(stated, autocommit=autocommit) as connection,
-            pytest.raises(pyrqlite.NotSupportedError),
-        ):
+        with connected(stated, autocommit=autocommit) as connection:
             connection.execute("CREATE TEMP TABLE mine(v)")
+            connection.commit()
+        execute(stated, "CREATE TEMP TABLE mine(v)", "DROP TABLE mine")
 
 
 class TestNumberedAnew:

@@ -87,18 +87,10 @@ OPEN = (
     "savepoints",
     "tuple_in",  # SQLAlchemy looks for a version of SQLite in the driver's module
 )
-_NO_TEMPORARY = "temporary tables belong to one of the server's connections, on one node: refused"
 CLOSED = {
     "schemas": "a second schema is an attached file, and rqlite has one database",
     "regexp_match": "the server has no regexp() unless an extension brings it",
     "server_side_cursors": "the tests recognize only the cursors of SQLAlchemy's own dialects",
-    "temporary_tables": _NO_TEMPORARY,
-    "temporary_views": _NO_TEMPORARY,
-    "temp_table_reflection": _NO_TEMPORARY,
-    "temp_table_reflect_indexes": _NO_TEMPORARY,
-    "temp_table_names": _NO_TEMPORARY,
-    "has_temp_table": _NO_TEMPORARY,
-    "create_temp_table_as": _NO_TEMPORARY,
 }
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 
-_TEMPORARY = "temporary tables are refused: they would belong to one of the server's connections, on one node"
 _ATTACH = "ATTACH is refused: rqlite has one database"
 _NO_KEY = "an INSERT that did nothing has no key here; sqlite3 shows that of an older INSERT"
 _PAGES = "a page of insertmanyvalues has 10,000 rows, since each page is a request"
@@ -19,10 +18,6 @@ _CONFLICT = (
 # Their set-up fails, and leaves tables behind for other tests to stumble over: not run.
 SKIPPED = {
     "test/dialect/sqlite/test_dialect.py::AttachedDBTest": _ATTACH,
-    "test/dialect/sqlite/test_reflection.py::ConstraintReflectionTest::"
-    "test_unique_constraint_named_broken_temp": _TEMPORARY,
-    "test/dialect/sqlite/test_reflection.py::ConstraintReflectionTest::"
-    "test_unique_constraint_unnamed_normal_temporary": _TEMPORARY,
     "test/dialect/sqlite/test_reflection.py::KeywordInDatabaseNameTest": _ATTACH,
     "test/sql/test_insert_exec.py::InsertManyValuesTest::test_insert_returning_defaults": _GAPS,
 }
@@ -33,11 +28,6 @@ FAILING = {
     "test_on_conflict_do_nothing_connectionless": _NO_KEY,
     "test/dialect/sqlite/test_on_conflict.py::OnConflictTest::"
     "test_on_conflict_do_update_no_row_actually_affected": _NO_KEY,
-    "test/dialect/sqlite/test_reflection.py::ReflectInternalSchemaTables::"
-    "test_get_temp_table_names": _TEMPORARY,
-    "test/dialect/sqlite/test_reflection.py::ReflectInternalSchemaTables::"
-    "test_get_temp_view_names": _TEMPORARY,
-    "test/dialect/sqlite/test_reflection.py::TableOptionsReflectionTest::test_temp_table": _TEMPORARY,
     "test/orm/inheritance/test_basic.py::VersioningTest::test_save_update": _CONFLICT,
     "test/orm/test_versioning.py::AlternateGeneratorTest::test_child_row_switch_two": _CONFLICT,
     "test/orm/test_versioning.py::ServerVersioningTest::test_concurrent_mod_err_expire_on_commit": _CONFLICT,

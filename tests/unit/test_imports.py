@@ -267,11 +267,11 @@ ROOMS = {
     "_plan": {"_sql", "_protocol"},
     "_transport": set(),
     "_cluster": {"_transport", "_protocol.errors", "_protocol.spool"},
-    "_sandbox": {"_sql", "_plan"},
+    "_sandbox": {"_sql", "_plan", "_protocol.errors"},
     "_database": {"_sql", "_protocol", "_plan", "_transport", "_cluster"},
 }
 ROOMS["_transaction"] = ROOMS["_database"] | {"_database", "_sandbox"}
-ROOMS["_engine"] = ROOMS["_database"] | {"_database", "_transaction"}
+ROOMS["_engine"] = ROOMS["_database"] | {"_database", "_sandbox", "_transaction"}
 CORE = ("_plan", "_sandbox", "_database", "_transaction", "_engine")
 
 

@@ -451,8 +451,6 @@ class TestScripts:
     [
         "ATTACH 'file' AS x",
         "DETACH x",
-        "CREATE TEMP TABLE x (a)",
-        "CREATE TEMPORARY VIEW x AS SELECT 1",
     ],
 )
 def test_what_must_never_reach_the_server(sql: str) -> None:
@@ -460,6 +458,13 @@ def test_what_must_never_reach_the_server(sql: str) -> None:
     nodes = Nodes()
     with pytest.raises(NotSupportedError):
         nodes.play(execute(made, sql, None, options_of(made)))
+    assert nodes.sent == []
+
+
+@pytest.mark.parametrize("sql", ["CREATE TEMP TABLE x (a)", "CREATE TEMPORARY VIEW x AS SELECT 1"])
+def test_what_stays_in_the_client(sql: str) -> None:
+    made, nodes = started(), Nodes()
+    nodes.play(execute(made, sql, None, options_of(made)))
     assert nodes.sent == []
 
 

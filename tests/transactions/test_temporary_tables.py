@@ -1,0 +1,109 @@
+"""A TEMP table belongs to one connection, and follows its transactions."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.support.servers import RunningServer
+from tests.transactions.clients import Connect, query
+
+SEEN = "CREATE TEMP TABLE seen (id INTEGER PRIMARY KEY, a)"
+
+
+@pytest.fixture(autouse=True)
+def _tables(one: Connection, other: Connection) -> None:
+    other.execute("INSERT INTO t (id, a) VALUES (1, 10), (2, 20)")
+    one.execute(SEEN)
+    one.commit()
+
+
+def test_no_other_connection_sees_it(one: Connection, other: Connection) -> None:
+    with pytest.raises(pyrqlite.ProgrammingError, match="no such table: seen"):
+        other.execute("SELECT * FROM seen")
+    other.execute(SEEN)
+    assert other.execute("INSERT INTO seen (a) VALUES (1)").lastrowid == 1
+    assert query(one, "SELECT * FROM seen") == []
+
+
+def test_its_writes_wait_for_the_commit(one: Connection) -> None:
+    for end, rows in ((one.rollback, []), (one.commit, [(1, 10)])):
+        one.execute("INSERT INTO seen SELECT id, a FROM t WHERE id = 1")
+        assert one.in_transaction
+        end()
+        assert query(one, "SELECT * FROM seen") == rows
+
+
+def test_a_block_undoes_only_its_own_writes(one: Connection) -> None:
+    def fail(key: int) -> None:
+        with one.transaction():
+            one.execute("INSERT INTO seen VALUES (?, 1)", (key,))
+            one.execute("INSERT INTO t (id) SELECT min(id) FROM seen")
+
+    with one.transaction():
+        one.execute("INSERT INTO seen VALUES (1, 1)")
+        for key in (2, 3):
+            with pytest.raises(pyrqlite.IntegrityError):
+                fail(key)
+    assert query(one, "SELECT id FROM seen") == [(1,)]
+
+
+def test_a_conflict_undoes_both_sides(one: Connection, other: Connection) -> None:
+    one.execute("INSERT INTO seen SELECT id, a FROM t")
+    one.execute("INSERT INTO plain SELECT * FROM seen")
+    other.execute("UPDATE t SET a = 0")
+    with pytest.raises(pyrqlite.SerializationError):
+        one.commit()
+    one.rollback()
+    assert query(one, "SELECT * FROM seen UNION ALL SELECT * FROM plain") == []
+
+
+def test_a_deferred_foreign_key_stops_both_commits(connect: Connect, other: Connection) -> None:
+    one = connect()
+    one.session.state.foreign_keys = True
+    one.execute(
+        "CREATE TEMP TABLE node (id PRIMARY KEY, up REFERENCES node DEFERRABLE INITIALLY DEFERRED)"
+    )
+    one.execute("INSERT INTO node VALUES (1, 2)")
+    one.execute("DELETE FROM t")
+    with pytest.raises(pyrqlite.IntegrityError, match="FOREIGN KEY"):
+        one.commit()
+    assert query(other, "SELECT count(*) FROM t") == [(2,)]
+
+
+def test_a_stream_reads_it_and_not_the_table_that_it_hides(one: Connection) -> None:
+    one.execute("CREATE TEMP TABLE t AS SELECT id + 5 AS id FROM t")
+    assert [*one.cursor().stream("SELECT id FROM t ORDER BY id", size=1)] == [(6,), (7,)]
+
+
+def test_it_cannot_be_queued(other: Connection) -> None:
+    other.execute("CREATE TEMP TABLE t (id)")
+    with pytest.raises(pyrqlite.NotSupportedError, match="queue"):
+        other.execute("DELETE FROM t", queue=True)
+
+
+FORK = """
+import os, sys, pyrqlite
+
+connection = pyrqlite.connect(sys.argv[1])
+connection.execute("CREATE TEMP TABLE seen AS SELECT 1")
+if (child := os.fork()) == 0:
+    connection.rollback()
+    connection.execute("CREATE TEMP TABLE seen AS SELECT 2")
+    connection.close()
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0
+connection.commit()
+assert connection.execute("SELECT * FROM seen").fetchall() == [(1,)]
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="there are no forks here")
+def test_a_forked_process_has_its_own(server: RunningServer) -> None:
+    subprocess.run([sys.executable, "-c", FORK, server.url], timeout=60, check=True)
