@@ -31,7 +31,7 @@ class DatabaseFeatures(SQLiteFeatures):
     has_json_object_function = True
     # Django 6 has this feature. SQLite supports it since 3.44; the version is known only after connecting.
     supports_aggregate_order_by_clause = True
-    # The driver draws the random values of a write. It refuses one that needs them for several rows of a table.
+    # The driver draws the random values of a write.
     supports_uuid4_function = True
     supports_uuid4_function_in_default = True
     supports_uuid7_function = True

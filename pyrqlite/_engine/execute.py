@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 
 from pyrqlite._cluster.retry_policies import CONFLICT_ATTEMPTS, Retries, conflict_retry
 from pyrqlite._database import database_name
@@ -30,6 +31,7 @@ from pyrqlite._engine.settings import (
     apply_settings,
     check_settings,
 )
+from pyrqlite._engine.split import in_own_transaction
 from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.plan import WritePlan, plan
@@ -46,6 +48,7 @@ from pyrqlite._transaction.write import find_rowid
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     DatabaseError,
+    NotSupportedError,
     OperationalError,
     ProgrammingError,
     SerializationError,
@@ -161,9 +164,18 @@ def _write_at_once(
     except KeysOffError:
         attempts = CONFLICT_ATTEMPTS  # only a transaction can do it
     except DatabaseError as caught:
+        if type(caught) is NotSupportedError and _has_random_rows(session, statement, options):
+            run = partial(execute_in, session, statement=statement, rows=rows, options=options)
+            return (yield from in_own_transaction(session, run))
         error = yield from resolve_violation(session, None, statement, caught)
         raise error from error.__cause__
     return (yield from _write_in_transaction(session, statement, rows, options, attempts))
+
+
+def _has_random_rows(session: EngineSession, statement: Statement, options: CallOptions) -> bool:
+    """Return whether a split gives each row of a write its own random value. That takes a transaction."""
+    split = WritePlan.of(statement, session.database.schema_cache.schema).split
+    return split is not None and split.is_random and not options.queue
 
 
 def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]:

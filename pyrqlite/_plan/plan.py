@@ -12,12 +12,15 @@ from typing import Any, Self
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
+from pyrqlite._plan.clauses import constant_rows
 from pyrqlite._plan.counts import Counts, appended_table, plan_counts
 from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.definitions import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.calls import Calls, calls_in
+from pyrqlite._plan.determinism.computed_times import guard_computed_times
 from pyrqlite._plan.determinism.constants import Constants, plan_constants
 from pyrqlite._plan.determinism.freeze import BoundTimes, bind_times
+from pyrqlite._plan.determinism.ties import break_ties
 from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
 from pyrqlite._plan.ordinary import (
     is_ordinary,
@@ -54,10 +57,14 @@ from pyrqlite._plan.sandbox_plan import (
     plan_sandbox,
     plan_seed,
 )
+from pyrqlite._plan.scans import ORDER_OF_ROWS
+from pyrqlite._plan.split import Split
 from pyrqlite._plan.syntax import resolution
+from pyrqlite._plan.terms import is_found_by_key
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind
+from pyrqlite.errors import NotSupportedError
 from pyrqlite.types import Value
 
 # It keeps the plans that are made without a schema.
@@ -334,10 +341,46 @@ class WritePlan(Plan):
         return table is not None and (has_own_keys or insert.has_update or not table.rowid_column)
 
     @cached_property
+    def split(self) -> Split | None:
+        """Its halves, if only a split gives each row its own random value, or if that may save dry runs."""
+        node, schema = self.statement.tree, self.schema
+        if schema is None or not isinstance(node, tree.Write) or _has_given_rows(node, schema):
+            return None
+        is_random = self._may_be_random_for_rows()
+        if not (is_random or self.sandbox == ORDER_OF_ROWS):
+            return None
+        try:
+            # It takes the same rows and the same time as it would without a split.
+            same = guard_computed_times(break_ties(self.statement, schema, by_rowid=False), schema)
+            split = Split(same, schema, draws=True)
+        except (NeedsServer, NotSupportedError):
+            return None
+        return (
+            split if split.is_random == is_random and (is_random or not split.uses_rowid) else None
+        )
+
+    def _may_be_random_for_rows(self) -> bool:
+        try:
+            return self.constants.counts_rows
+        except (
+            NotSupportedError
+        ):  # the write of constants raises it again, if a split does not help
+            return True
+
+    @cached_property
     def copies_rows(self) -> bool:
         """Whether it inserts the rows of a query."""
         node = self.statement.tree
         return isinstance(node, tree.Insert) and node.query is not None
+
+
+def _has_given_rows(write: tree.Write, schema: Schema) -> bool:
+    """Return whether a write lists its rows, or names the key of its only row. Then no query helps."""
+    if isinstance(write, tree.Insert):
+        return write.query is None or constant_rows(write) is not None
+    if write.has(tree.From):
+        return constant_rows(write) is not None
+    return is_found_by_key(write, schema, needs_constants=True)
 
 
 def _pack(

@@ -22,6 +22,7 @@ from pyrqlite._plan.clauses import (
 )
 from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Picker, Row, make_cover, picker_of
 from pyrqlite._plan.terms import (
+    Cell,
     Scope,
     ScopeEntry,
     Term,
@@ -56,6 +57,8 @@ class Scan:
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
     condition: str = ""  # as in a `Cover`, if it may select fewer rows than the terms
     arguments: Sequence[Operand] = ()  # of the condition
+    # The condition ends with an open LIMIT. A cover takes more rows: the transaction may have changed some.
+    limit: Operand | None = None
 
     @property
     def key(self) -> tuple[str, ...] | None:
@@ -135,6 +138,7 @@ class Scans:
         # It is an UPDATE ... FROM of constants, whose rows any SQLite changes in the order of the table.
         self.has_one_order = False
         self._root = node
+        self._first_rows: tree.Query | None = None  # a subquery that the condition of a scan has
         self._scan_of: dict[ScopeEntry, Scan] = {}
         self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
         self._check(node)
@@ -176,6 +180,8 @@ class Scans:
         may_limit: bool = False,
     ) -> None:
         """Add a query. If it `is_set`, its user does not see the order of its rows."""
+        if query is self._first_rows:
+            return
         for core in query.cores:
             if isinstance(core, tree.Values):
                 self._visit(core, scope)
@@ -286,7 +292,11 @@ class Scans:
     ) -> None:
         """Let the server apply all of a WHERE clause, if that has more than terms and can stand alone."""
         scan = self._scan_of.get(source)
-        if where is None or scan is None or scan.key or scope.outer or has_subquery(where):
+        if where is None or scan is None or scan.key or scope.outer:
+            return
+        if has_subquery(where):
+            if isinstance(self._root, tree.Query):
+                self._add_first_rows(scan, where, scope)
             return
         if len([*tree.conjuncts(where)]) == len(scan.terms):
             return
@@ -304,6 +314,31 @@ class Scans:
         scan.condition = f"AS {quote_name(source.alias)} WHERE {text}"
         scan.arguments = [Operand(each.number) for each in parameters]
 
+    def _add_first_rows(self, scan: Scan, where: tree.Expression, scope: Scope) -> None:
+        """Let the server find the rows for `key IN (SELECT key FROM the same table ... LIMIT n)`, as in a queue."""
+        for part in tree.conjuncts(where):
+            match part:
+                case tree.Binary(subject, "=", tree.Subquery(query)) | tree.In(
+                    subject, False, tree.Subquery(query)
+                ):
+                    cell = scope.resolve(subject)
+                case _:
+                    continue
+            if isinstance(cell, Cell) and (count := _count_of_first_keys(query, cell)):
+                assert query.limit is not None
+                start, stop = query.start, query.limit.start
+                given = [each for each in query.walk(tree.Parameter) if each.start < stop]
+                edits = [
+                    Edit(each.start - start, each.stop - start, f"?{number}")
+                    for number, each in enumerate(given, 1)
+                ]
+                text = splice(self._text[start:stop], edits)
+                key = quote_name(cell.column.name)
+                scan.condition = f"WHERE {key} IN ({text} LIMIT "
+                scan.arguments = [Operand(each.number) for each in given]
+                scan.terms, scan.limit, self._first_rows = {}, count, query
+                return
+
     def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
         """Refuse a rowid that is not a column: the server gives new rows other ones."""
         names = {each.folded for each in node.walk(tree.Name)}.intersection(ROWID_NAMES)
@@ -313,6 +348,35 @@ class Scans:
         for table in filter(None, tables):
             if table.rowid_column is None and any(map(table.is_rowid, names)):
                 raise NeedsServer(f"it uses the rowid of {table.name}, which is not a column")
+
+
+def _count_of_first_keys(query: tree.Query, key: Cell) -> Operand | None:
+    """Return the LIMIT of a query that shows this key of some rows of its table, and uses no other row."""
+    match query:
+        case tree.Query(
+            with_=None,
+            select=tree.Select(
+                False, [tree.ResultColumn(value)], tree.From([source]), _, [], None, []
+            ),
+            limit=tree.Limit([count]),
+        ) if isinstance(source.relation, tree.Table) and not has_subquery(query):
+            name = source.relation.name
+        case _:
+            return None
+    if name.folded != fold(key.table.name) or (key.column,) not in key.table.keys:
+        return None
+    own = Scope([ScopeEntry((source.alias or name).folded, key.table)])
+    shown = own.resolve(value)
+    if not (isinstance(shown, Cell) and shown.column is key.column):
+        return None
+    if any(call.over for call in query.walk(tree.Call)):
+        return None
+    references = query.walk(tree.Reference)
+    return operand_of(count) if all(own.resolve(e) or _is_truth(e) for e in references) else None
+
+
+def _is_truth(reference: tree.Reference) -> bool:
+    return reference.table is None and reference.name.folded in ("true", "false")
 
 
 def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:

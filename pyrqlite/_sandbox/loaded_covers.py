@@ -51,6 +51,7 @@ class LoadedCovers:
         self._progress: dict[Cover, int] = {}  # the loaded rows of covers that are here in part
         # The server's largest key of a table; None without rows.
         self._last_keys: dict[str, Any] = {}
+        self._loaded_before_write = 0  # so many rows, at the last write
 
     def load(self, cover: Cover, rows: Sequence[Row], table: Table | None) -> bool:
         """Store some more rows of a cover in this table, and return whether that was all. Raises SandboxLost."""
@@ -100,9 +101,25 @@ class LoadedCovers:
         missing = [cover for cover in covers if not self._holds(attempt, layout, cover)]
         if missing and scan.condition and not self._added_columns(layout):
             given = tuple([each.value(values) for each in scan.arguments])
-            cover = Cover(layout.name, (), given, scan.condition, tuple(map(type, given)))
+            condition = scan.condition
+            if (
+                scan.limit is not None
+            ):  # as a value, it could not share a statement with other covers
+                condition += f"{self._with_changed_rows(layout, scan.limit.value(values))})"
+            cover = Cover(layout.name, (), given, condition, tuple(map(type, given)))
             missing = [] if self._holds(attempt, layout, cover) else [cover]
         attempt.missing.update(dict.fromkeys(missing))
+
+    def _with_changed_rows(self, layout: Layout, limit: Value) -> int:
+        """Return how many first rows of the server include so many that the transaction has not changed."""
+        if type(limit) is not int or not 0 <= limit < LARGEST_KEY:
+            return -1
+        written = itertools.islice(self._sandbox.loaded, self._loaded_before_write)
+        return limit + sum(identity[0] == layout.name for identity in written)
+
+    def note_write(self) -> None:
+        """Take account of a write that has run here. It may have changed any row that is loaded."""
+        self._loaded_before_write = len(self._sandbox.loaded)
 
     def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
         name, added = scan.layout.name, self._added_columns(scan.layout)
@@ -201,6 +218,7 @@ class LoadedCovers:
         """Forget the rows that ROLLBACK TO has removed."""
         held, loaded, self.stale, self.made = checkpoint
         self._progress = {}
+        self._loaded_before_write = min(self._loaded_before_write, loaded)
         truncate(self.held, held)
         truncate(self._sandbox.loaded, loaded)
 

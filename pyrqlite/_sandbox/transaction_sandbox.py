@@ -235,6 +235,7 @@ class TransactionSandbox:
             execute("ROLLBACK TO attempt; RELEASE attempt")
             return
         execute("RELEASE attempt")
+        self._covers.note_write()
         # Only for a write that has succeeded does the commit find out whether its keys are still free.
         if attempt.free:
             self._covers.held |= attempt.free

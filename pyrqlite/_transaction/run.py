@@ -22,6 +22,7 @@ from pyrqlite._transaction.read import read_in, read_plain_in
 from pyrqlite._transaction.read_set import ASSUMED
 from pyrqlite._transaction.recursion import follow_recursion
 from pyrqlite._transaction.reflection import OBJECTS, can_reflect
+from pyrqlite._transaction.split import try_split
 from pyrqlite._transaction.transaction import Status, Transaction
 from pyrqlite._transaction.violations import resolve_violation
 from pyrqlite._transaction.write import is_deferrable, write_in
@@ -169,10 +170,18 @@ def _is_query(statement: Statement) -> bool:
 
 
 def _execute(
-    session: Session, transaction: Transaction, planned: Plan, rows: Rows, options: CallOptions
+    session: Session,
+    transaction: Transaction,
+    planned: Plan,
+    rows: Rows,
+    options: CallOptions,
+    *,
+    may_split: bool = True,
 ) -> Flow[Outcome]:
     """Return the flow that reads or writes. Queries and writes of rows usually need nothing before that."""
     log = transaction.log
+    if type(planned) is WritePlan and planned.split is not None and may_split:
+        return _execute_split(session, transaction, planned, rows, options)
     if not (transaction.migration or log.changes_schema):
         if type(planned) is ReadPlan:
             prepared = _prepare_query(session, log, planned, rows, options)
@@ -181,6 +190,22 @@ def _execute(
             assert type(planned) is WritePlan
             return write_in(session, transaction, planned, rows, options)
     return _execute_any(session, transaction, planned, rows, options)
+
+
+def _execute_split(
+    session: Session, transaction: Transaction, planned: WritePlan, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    # The rows of a follower or of a file would often be a conflict.
+    at_leader = options.replace(level="weak", freshness=None, freshness_strict=False, batch_rows=0)
+
+    def run(half: Statement, values: Rows) -> Flow[Outcome]:
+        own = options if half.is_dml else at_leader
+        half_plan = plan(half, planned.schema)
+        return _execute(session, transaction, half_plan, values, own, may_split=False)
+
+    assert planned.split is not None
+    outcome = yield from try_split(session, transaction, planned.split, rows, options, run)
+    return outcome or (yield from run(planned.statement, rows))
 
 
 def _execute_any(

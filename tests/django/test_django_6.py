@@ -64,32 +64,25 @@ def test_uuids(database: Any, version: int) -> None:
         assert token.objects.filter(pk=told[0].pk).update(other=function()) == 1
     stored = dict(token.objects.values_list("key", "other"))
     assert set(stored) == {each.pk for each in told}
-    with pytest.raises(NotSupportedError, match="more than one row"):
-        token.objects.update(other=function())
-    assert dict(token.objects.values_list("key", "other")) == stored
+    assert token.objects.update(other=function()) == 8
     made = {*stored, *stored.values(), *token.objects.values_list(function(), flat=True)}
+    made.update(token.objects.values_list("other", flat=True))
     made -= {None, uuid.UUID(int=1)}
-    assert len(made) == 7 + 3 + 8
+    assert len(made) == 7 + 3 + 8 + 8
     assert {(each.version, each.variant) for each in made} == {(version, uuid.RFC_4122)}
     if version == 7:
         assert all(began - 1 < (each.int >> 80) / 1000 < time.time() + 1 for each in made)
 
 
-def test_a_new_random_column_for_several_rows_changes_nothing(database: Any) -> None:
+def test_a_new_random_column_gives_each_row_its_own_value(database: Any) -> None:
     before = model(Apps(), "Token", note=models.TextField())
     field = models.UUIDField(db_default=functions.UUID4())
     after = model(Apps(), "Token", note=models.TextField(), key=field)
     create(database, before)
     before.objects.bulk_create([before(), before()])
-    with (
-        pytest.raises(NotSupportedError, match="more than one"),
-        database.schema_editor() as editor,
-    ):
-        editor.add_field(before, field)
-    before.objects.first().delete()
     with database.schema_editor() as editor:
         editor.add_field(before, field)
-    assert after.objects.get().key.version == 4
+    assert [key.version for key in {*after.objects.values_list("key", flat=True)}] == [4, 4]
 
 
 @pytest.mark.parametrize(

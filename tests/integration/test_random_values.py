@@ -1,4 +1,4 @@
-"""A random value is written if a statement finds at most one row. For more rows, nothing is written."""
+"""No random value stands for several rows. A script, which is not split, may find at most one row."""
 
 from __future__ import annotations
 
@@ -41,7 +41,9 @@ def count_tokens(connection: Connection) -> object:
 
 @pytest.mark.parametrize("sql", WRITES)
 @pytest.mark.parametrize("mode", ["autocommit", "transaction", "script"])
-def test_at_most_one_row(server: RunningServer, other: Connection, mode: str, sql: str) -> None:
+def test_none_one_and_two_rows(
+    server: RunningServer, other: Connection, mode: str, sql: str
+) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=mode != "transaction")) as connection:
         run = connection.executescript if mode == "script" else connection.execute
         for count, name in enumerate("ab"):
@@ -49,9 +51,13 @@ def test_at_most_one_row(server: RunningServer, other: Connection, mode: str, sq
             connection.commit()
             assert count_tokens(other) == count
             add_accounts(other, name)
+        if mode != "script":
+            run(sql)
+            connection.commit()
+            assert count_tokens(other) == (2 if sql.startswith("UPDATE") else 3)
+            return
         with pytest.raises(NotSupportedError, match="bind them"):
             run(sql)
-        connection.commit()
     assert count_tokens(other) == 1
     assert other.execute("SELECT token FROM account WHERE name = 'b'").fetchall() == [(None,)]
 
@@ -88,8 +94,9 @@ def test_a_table_that_the_transaction_has_made(server: RunningServer) -> None:
         connection.execute("CREATE TABLE account (tenant, name, token)")
         assert connection.execute(WRITES[0]).rowcount == 0
         add_accounts(connection, "ab")
-        with pytest.raises(NotSupportedError, match="bind them"):
+        with pytest.warns(pyrqlite.errors.DeterminismWarning, match="rowid"):
             connection.execute(WRITES[0])
+        assert connection.execute("SELECT count(DISTINCT token) FROM account").fetchall() == [(2,)]
         connection.rollback()
 
 

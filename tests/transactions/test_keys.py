@@ -228,7 +228,7 @@ def test_copied_rows_do_not_conflict_with_inserts(one: Connection, other: Connec
     assert copied.rowcount == 2
     other.execute("INSERT INTO t(a) VALUES (5)")
     one.commit()
-    assert query(other, "SELECT a FROM t ORDER BY id") == [(5,), (1,), (3,)]
+    assert query(other, "SELECT a FROM t ORDER BY id") == [(1,), (3,), (5,)]
 
 
 @pytest.mark.parametrize("body", ["INSERT INTO plain VALUES (new.id, 1)", "UPDATE k SET value = 1"])

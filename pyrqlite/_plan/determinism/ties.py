@@ -44,6 +44,10 @@ class _Term(NamedTuple):
         return tree.Collate(value, name) if self.collation else value
 
     @property
+    def is_rowid(self) -> bool:
+        return self.relation.table is not None and self.relation.table.is_rowid(self.column)
+
+    @property
     def sql(self) -> str:
         # Without its table, the name could mean a result column.
         name = f"{quote_name(self.relation.name)}.{quote_name(self.column)}"
@@ -51,23 +55,26 @@ class _Term(NamedTuple):
         return name + collation + " DESC" * self.is_descending
 
 
-def break_ties(statement: Statement, schema: Schema) -> Statement:
-    """Return a write with a key in each order that needs one and can take one; the same one if none does."""
+def break_ties(statement: Statement, schema: Schema, *, by_rowid: bool = True) -> Statement:
+    """Return a write with a key in each order that needs one and can take one; the same one if none does.
+
+    Without `by_rowid`, rows may still tie if only a rowid that is not a column tells them apart.
+    """
     root = statement.tree
     if not isinstance(root, tree.Write | tree.CreateTableAs):
         return statement
-    edits = [edit for edit in find_ties(root, schema) if edit]
+    edits = [edit for edit in find_ties(root, schema, by_rowid) if edit]
     if edits and isinstance(root, tree.CreateTableAs):
         columns = root.query.walk(tree.ResultColumn)
         edits += keep_names([each for each in columns if not each.alias], edits)
     return statement.variant(splice(statement.text, edits)) if edits else statement
 
 
-def find_ties(root: tree.Node, schema: Schema) -> list[Edit | None]:
+def find_ties(root: tree.Node, schema: Schema, by_rowid: bool = True) -> list[Edit | None]:
     """Return an entry for each choice among rows that can tie: the edit that adds a key, or None if none can."""
     if not (root.has(tree.From) or root.has(tree.Limit)):
         return []
-    return [_add_key(rows) for rows in _choices(root, schema) if _can_tie(rows)]
+    return [_add_key(rows, by_rowid) for rows in _choices(root, schema) if _can_tie(rows)]
 
 
 def may_choose_rows(statement: Statement) -> bool:
@@ -171,7 +178,7 @@ def _can_tie(rows: Rows) -> bool:
 # The new terms
 
 
-def _add_key(rows: Rows) -> Edit | None:
+def _add_key(rows: Rows, by_rowid: bool) -> Edit | None:
     if not rows.is_plain:
         return None
     keys = {each: _key_terms(rows, each) for each in rows.relations}
@@ -189,6 +196,8 @@ def _add_key(rows: Rows) -> Edit | None:
             if not known().has(cell, rows.collation(term.value)):
                 terms.append(term)
     if not known().relations.issuperset(rows.relations):
+        return None
+    if not (by_rowid or (terms := [each for each in terms if not each.is_rowid])):
         return None
     query, text = rows.query, ", ".join(term.sql for term in terms)
     if query.order:

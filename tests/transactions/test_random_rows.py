@@ -1,0 +1,73 @@
+"""Each row gets a random value of its own, and it is a constant in the Raft log."""
+
+from __future__ import annotations
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.support.worlds import SYNC, World
+from tests.transactions.clients import Connect, counting, query
+
+FILL = "INSERT INTO t (id, a) VALUES (1, 1), (2, 1), (3, 2), (4, 2)"
+
+
+@pytest.fixture
+def world() -> World:
+    return SYNC
+
+
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
+@pytest.mark.parametrize(
+    ("sql", "values", "count"),
+    [
+        ("UPDATE t SET b = hex(randomblob(16))", "SELECT b FROM t", 4),
+        ("UPDATE t SET b = id || random() WHERE a = 2", "SELECT b FROM t", 2),
+        ("INSERT INTO plain SELECT id, random() FROM t", "SELECT y FROM plain", 4),
+        ("INSERT INTO token (n) SELECT DISTINCT a FROM t", "SELECT id FROM token", 2),
+        ("DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY random() LIMIT 2)", "SELECT id FROM t", 2),
+    ],
+)  # fmt: skip
+def test_each_row_has_its_own_value(
+    connect: Connect, other: Connection, level: str, sql: str, values: str, count: int
+) -> None:
+    other.executescript(f"{FILL}; CREATE TABLE token (id PRIMARY KEY DEFAULT (randomblob(9)), n)")
+    connection = connect(isolation_level=level)
+    sent = counting(connection)
+    assert connection.execute(sql).rowcount == count
+    told = {*query(connection, values)} - {(None,)}
+    connection.commit()
+    assert len(told) == count
+    assert told == {*query(other, values)} - {(None,)}
+    logged = [each.body for each in sent.requests if each.path in ("/db/execute", "/db/request")]
+    assert logged
+    assert not any(b"random()" in body or b"randomblob(16" in body for body in logged)
+
+
+def test_each_run_of_executemany_draws_anew(one: Connection, other: Connection) -> None:
+    other.execute(FILL)
+    for connection in (one, other):
+        sql = "UPDATE t SET b = hex(randomblob(?)) WHERE a = ?"
+        assert connection.executemany(sql, [(8, 1), (9, 2)]).rowcount == 4
+        connection.commit()
+        lengths = "SELECT length(b), count(DISTINCT b) FROM t GROUP BY 1"
+        assert query(other, lengths) == [(16, 2), (18, 2)]
+
+
+def test_only_other_keys_are_a_conflict(one: Connection, other: Connection) -> None:
+    other.execute(FILL)
+    one.execute("UPDATE t SET b = random() WHERE a = 1")
+    other.execute("UPDATE t SET a = 3 WHERE id = 4")
+    one.commit()
+    one.execute("UPDATE t SET b = random() WHERE a = 1")
+    other.execute("UPDATE t SET a = 1 WHERE id = 4")
+    with pytest.raises(pyrqlite.SerializationError):
+        one.commit()
+
+
+def test_a_random_step_loses_no_update(one: Connection, other: Connection) -> None:
+    other.execute(FILL)
+    one.execute("UPDATE t SET a = a + random() % 2")
+    other.execute("UPDATE t SET a = 100 WHERE id = 4")
+    with pytest.raises(pyrqlite.SerializationError):
+        one.commit()
