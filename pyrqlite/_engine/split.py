@@ -107,9 +107,11 @@ def _split_of(
         schema = with_recursion(schema)
     if schema is None:
         raise NeedsServer("the user may not read the schema")
-    split: Split = (
-        schema.keep(Split, statement, schema) if statement.recurs else Split(statement, schema)
-    )
+    sandbox = session.client and session.client.sandbox
+    views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
+    if not statement.recurs:
+        return Split(statement, schema, views)
+    split: Split = schema.keep(Split, statement, schema, views)
     return split
 
 

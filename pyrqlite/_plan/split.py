@@ -14,6 +14,7 @@ The query keeps the program's text, so it may use tables and functions that the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from pyrqlite._forks import cached_property
@@ -30,7 +31,7 @@ from pyrqlite._plan.schema_copy import empty_copy
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import Source, sources_of
 from pyrqlite._sql.identifiers import fold, quote_name, words
-from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, View
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite.types import Value
@@ -72,16 +73,24 @@ def _join(parts: Iterable[Part | str], separator: str = " ") -> Part:
 class Split:
     """The two halves of a write. Raises NeedsServer if it has none.
 
-    If it `draws`, the client computes random values that depend on no row. So the query can be validated.
+    `views` are those of TEMP. If it `draws`, the client computes random values that depend on no row.
+    So the query can be validated.
     """
 
     def __init__(
-        self, statement: Statement, schema: Schema, *, draws: bool = False, by_rowid: bool = False
+        self,
+        statement: Statement,
+        schema: Schema,
+        views: Sequence[View] = (),
+        *,
+        draws: bool = False,
+        by_rowid: bool = False,
     ) -> None:
         write = statement.tree
         if not isinstance(write, tree.Write):
             raise NeedsServer("the driver cannot read its syntax")
         self.statement, self.schema, self._write, self._draws = statement, schema, write, draws
+        self._views = views
         # The names that find a row of an UPDATE or DELETE. The query begins with them.
         self.key: Sequence[str] = ()
         # With more rows, SQLite would compute some values after it has changed others.
@@ -126,7 +135,7 @@ class Split:
     @cached_property
     def by_rowid(self) -> Split:
         """The same write, if its rows are found by their rowids."""
-        return Split(self.statement, self.schema, draws=self._draws, by_rowid=True)
+        return Split(self.statement, self.schema, self._views, draws=self._draws, by_rowid=True)
 
     # The query
 
@@ -178,7 +187,7 @@ class Split:
             self._add_assignments(write, columns)
             self._sets_unique = next(changes_of(write)).may_set(table.unique_columns)
             if write.from_ is None:
-                self.allows_one_row = _sees_own_changes(write, table, self.schema)
+                self.allows_one_row = _sees_own_changes(write, table, self.schema, self._views)
             elif write.limit:
                 raise NeedsServer("it has both FROM and LIMIT")
             else:
@@ -478,7 +487,9 @@ def _passes_json(write: tree.Write, schema: Schema) -> bool:
     return any(call.function.replace("jsonb", "json") in _NESTING for call in calls)
 
 
-def _sees_own_changes(update: tree.Update, table: Table, schema: Schema) -> bool:
+def _sees_own_changes(
+    update: tree.Update, table: Table, schema: Schema, views: Sequence[View]
+) -> bool:
     """Return whether a value of SET may depend on what the statement has done for an earlier row."""
     values: list[tree.Node] = [e.value for e in update.assignments if not _is_constant(e.value)]
     [own] = changes_of(update)
@@ -489,6 +500,10 @@ def _sees_own_changes(update: tree.Update, table: Table, schema: Schema) -> bool
     queries: list[tree.Node] = [each for each in values if has_subquery(each)]
     if update.with_ and any(relations_in(each) & _common(update) for each in queries):
         queries.append(update.with_)
+    if views:
+        schema = replace(
+            schema, views={**schema.views, **{fold(each.name): each for each in views}}
+        )
     queries += [view.definition for view in views_in(queries, schema)]
     read = set[str]().union(*map(relations_in, queries))
     # A virtual table may show the rows of any other.

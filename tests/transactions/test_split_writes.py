@@ -177,6 +177,15 @@ def test_a_write_is_not_split_if_that_may_change_its_effect(connect: Connect, sq
     assert not connection.in_transaction
 
 
+def test_a_temporary_view_may_show_the_changes_too(connect: Connect) -> None:
+    connection = connect(autocommit=True)
+    connection.execute("CREATE TEMP VIEW seen AS SELECT id, a FROM t")
+    before = contents(connection)
+    with pytest.raises(pyrqlite.NotSupportedError, match="itself changes"):
+        connection.execute("UPDATE t SET a = (SELECT sum(a) FROM seen WHERE seen.id < t.id)")
+    assert contents(connection) == before
+
+
 def test_each_run_sees_the_earlier_ones_and_all_fail_together(connect: Connect) -> None:
     connection = connect()
     sql = "UPDATE t SET u = u + ? WHERE id = 1"
