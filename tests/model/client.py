@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from pyrqlite._sandbox.functions import Function
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
-from tests.model.program import Mode, Outcome, Program, Step, rows_as_text
+from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
 from tests.support.worlds import ASYNCIO, SYNC
 
 OPTIONS: dict[Mode, dict[str, Any]] = {
@@ -29,6 +30,8 @@ class Client:
         if program.file is not None:
             options = {program.file: file, **options}
         self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
+        if program.calls_python:
+            self.connection.session.client_state().define("py", 1, Function("scalar", py, False))
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks

@@ -25,7 +25,9 @@ def random_program(seed: int, length: int = STEPS) -> Program:
     # One thread runs all clients, so only one of them may take locks.
     first: list[Mode] = [*MODES, "sqlite3"]
     modes = (random.choice(first), *random.choices(MODES, k=random.choice([0, 1, 1, 2])))
-    clients = [_client(statements) for _ in modes]
+    # At READ COMMITTED nothing validates the rows that went into a TEMP table.
+    has_private = random.random() < 0.35
+    clients = [_client(statements, has_private and mode != "read committed") for mode in modes]
     shell, restore = random.choice([0, 0, 0, 0.08]), random.choice([0, 0, 0, 0, 0.03])
     steps: list[Step] = []
     client = 0
@@ -70,8 +72,11 @@ def with_file(program: Program, seed: int, file: FileOption) -> Program:
     return program._replace(steps=tuple(steps), file=file)
 
 
-def _client(statements: Statements) -> Iterator[Step]:
+def _client(statements: Statements, has_private: bool) -> Iterator[Step]:
     random = statements.random
+    if has_private:
+        yield statements.step("<private_ddl>")
+        yield Step(0, "commit")
     while True:
         if random.random() < 0.15:
             yield _script(statements, "pipeline" if random.random() < 0.5 else "executescript")
@@ -80,11 +85,11 @@ def _client(statements: Statements) -> Iterator[Step]:
         if random.random() < 0.8:
             yield Step(0, "begin")
         for _ in range(random.choice([1, 2, 2, 3, 4, 6, 12])):
-            yield from _action(statements)
+            yield from _action(statements, has_private)
         yield Step(0, "commit" if random.random() < 0.9 else "rollback")
 
 
-def _action(statements: Statements) -> list[Step]:
+def _action(statements: Statements, has_private: bool) -> list[Step]:
     if statements.random.random() < 0.5:
         statements.turn_to_any_table()
     step = statements.step
@@ -96,7 +101,8 @@ def _action(statements: Statements) -> list[Step]:
         lambda: [statements.insert(), step("<store_state>")]: 2,
         lambda: _same_row(statements): 10,
         lambda: [statements.many()]: 4,
-        lambda: _savepoint(statements): 4,
+        lambda: _savepoint(statements, has_private): 4 + 4 * has_private,
+        lambda: [statements.private()]: 50 * has_private,
         lambda: [step("<ddl>")]: 1,
         lambda: [step("<mistake>")]: 1,
     }
@@ -112,11 +118,11 @@ def _same_row(statements: Statements) -> list[Step]:
     return [write, read._replace(rereads=write.sql)]
 
 
-def _savepoint(statements: Statements) -> list[Step]:
+def _savepoint(statements: Statements, has_private: bool) -> list[Step]:
     ends = statements.random.choice(
         [["RELEASE s"], ["ROLLBACK TO s", "RELEASE s"], ["ROLLBACK TO s"]]
     )
-    inner = _action(statements) + _action(statements)
+    inner = _action(statements, has_private) + _action(statements, has_private)
     return [statements.step("SAVEPOINT s"), *inner, *map(statements.step, ends)]
 
 

@@ -22,6 +22,7 @@ the same outcome for each of its steps.
   A restore may end it.
 - With a local file, the lifetime of a transaction begins at the state of that file, unless that lacks a write of a
   client. That explains neither the error of a first write, nor anything under the lock.
+- A TEMP table follows the transactions of its connection. To write it takes no lock.
 - Any other error that SQLite does not raise is a difference.
 """
 
@@ -74,7 +75,8 @@ class Model:
 
     @property
     def has_lock(self) -> bool:
-        has_written = any(step.is_write and not told.error for step, told in self._events)
+        events = (event for event in self._events if not event[0].writes_private)
+        has_written = any(step.is_write and not told.error for step, told in events)
         return self.mode == "sqlite3" and has_written and not self.has_met_restore
 
     def judge_locked(self, step: Step, told: Outcome) -> bool:
@@ -119,6 +121,8 @@ class Model:
         if told.in_transaction:
             self._remember(step, told)
         else:
+            if not self.oracle.db.in_transaction:
+                self.oracle.keep_temporary()
             self.counts["commits"] += bool(self._events) and step.call == "commit"
             self._events = []
         return False

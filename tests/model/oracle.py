@@ -9,7 +9,7 @@ from typing import Any
 
 import apsw
 
-from tests.model.program import Mode, Outcome, Step, rows_as_text
+from tests.model.program import Mode, Outcome, Step, py, rows_as_text
 
 OBJECTS = """
     SELECT type, name FROM sqlite_master
@@ -56,24 +56,31 @@ class Oracle:
         self.db = apsw.Connection(":memory:", statementcachesize=0)
         self.db.execute(f"PRAGMA foreign_keys = {fk}; CREATE TEMP TABLE changed (x)")
         self.db.create_scalar_function("new_key", self._new_key, 1)
+        self.db.create_scalar_function("py", py, 1)
         self.db.exec_trace = self._note_columns
         self.highest_key = 0  # before the last step that had automatic keys
         self.has_inserted_key = False  # the last step added a row with an INTEGER PRIMARY KEY
         self._keys: tuple[int | None, ...] = ()
         self._columns: tuple[str, ...] = ()
+        self.keep_temporary()
 
     @property
     def functions(self) -> tuple[int, int]:
         return self.db.last_insert_rowid(), self.db.changes()
 
+    def keep_temporary(self) -> None:
+        """Have `load` return to the TEMP tables as they are now."""
+        self._temporary = self.db.serialize("temp")
+
     def load(self, state: bytes, functions: tuple[int, int]) -> None:
         """Begin anew with this database, `last_insert_rowid()` and `changes()`."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
-        with closing(apsw.Connection(":memory:")) as source:
-            source.deserialize("main", state)
-            with self.db.backup("main", source, "main") as backup:
-                backup.step()
+        for name, file in ("main", state), ("temp", self._temporary):
+            with closing(apsw.Connection(":memory:")) as source:
+                source.deserialize("main", file)
+                with self.db.backup(name, source, "main") as backup:
+                    backup.step()
         self._set_functions(*functions)
 
     def _set_functions(self, rowid: int, changes: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any, Literal, NamedTuple
 
 Mode = Literal["serializable", "read committed", "autocommit", "sqlite3"]
@@ -62,6 +63,15 @@ class Step(NamedTuple):
         return self.is_insert or self.sql.startswith(("UPDATE", "DELETE"))
 
     @property
+    def writes_private(self) -> bool:
+        """Whether it writes or defines the TEMP table, and nothing else."""
+        return bool(
+            re.match(
+                r"(INSERT INTO|UPDATE|DELETE FROM|(CREATE|DROP) [A-Z ]+) (temp\.)?mine", self.sql
+            )
+        )
+
+    @property
     def is_ordered(self) -> bool:
         """Whether SQL defines the order of the rows. The generator writes only total orders."""
         return self.is_read and ("ORDER BY" in self.sql or "FROM ranked" in self.sql)
@@ -88,6 +98,10 @@ class Program(NamedTuple):
     exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
     file: FileOption | None = None  # the clients read a `LocalFile` or a `Replica`
+
+    @property
+    def calls_python(self) -> bool:
+        return any("py(" in step.sql for step in self.steps)
 
     def source(self, server: str) -> str:
         """Return a Python file that runs the program, and fails if there is a difference."""
@@ -117,6 +131,13 @@ class Outcome(NamedTuple):
     def __repr__(self) -> str:
         pairs = self._asdict().items()
         return str({name: value for name, value in pairs if value != self._field_defaults[name]})
+
+
+def py(value: Any) -> Any:
+    """The function that each connection defines in Python."""
+    if isinstance(value, str):
+        return value.swapcase()
+    return value % 4 if isinstance(value, int | float) else value
 
 
 def rows_as_text(rows: list[Any], *, ordered: bool = False) -> tuple[str, ...]:

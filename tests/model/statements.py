@@ -124,6 +124,59 @@ GRAMMAR: dict[str, dict[str, float]] = {
         "UPDATE report SET n = $n WHERE name = $name": 0.5,
         "REPLACE INTO counter SELECT '<t>', count(*) FROM <t> WHERE <where>": 0.5,
         "<store_state>": 0.5,
+        "<split>": 3,
+    },
+    # Writes that the driver splits in a transaction.
+    "first": {"SELECT <key> FROM <t> WHERE <where> ORDER BY n DESC, <key> LIMIT $small": 1},
+    "split": {
+        "UPDATE <t> SET <set> WHERE (<key>) = (<first>)<returning>": 3,
+        "UPDATE <t> SET n = n + 1, state = $state WHERE (<key>) IN (<first>)<returning>": 2,
+        "DELETE FROM <t> WHERE (<key>) IN (<first>)<returning>": 2,
+        "UPDATE <t> SET name = name || $small WHERE <where>": 1,
+        "UPDATE <c> AS c SET (n, state) = (p.n + c.n, p.state) FROM <p> p WHERE <on> AND p.n > $n": 1,
+        "UPDATE <t> SET n = (SELECT sum(n) FROM <t> o WHERE o.tag < <t>.tag) WHERE id > $id": 0.5,
+        "INSERT INTO <t> (<key>, name, n) SELECT <new_key>, name || 'x', n FROM <t> "
+        "WHERE <where> ORDER BY <key> LIMIT 1<upsert><returning>": 2,
+        "INSERT INTO counter SELECT state, count(*) FROM <t> WHERE state NOTNULL GROUP BY 1 "
+        "ON CONFLICT DO UPDATE SET n = n + excluded.n": 1,
+    },
+    # What only the connection has: the TEMP table `mine`, and the function `py`.
+    "private": {
+        "<private_ddl>": 2,
+        "<private_write>": 6,
+        "<private_read>": 6,
+        "<private_split>": 8,
+    },
+    "private_ddl": {
+        "CREATE TEMP TABLE IF NOT EXISTS mine (k, v INT)": 8,
+        "CREATE TEMP TABLE IF NOT EXISTS mine AS SELECT id AS k, n AS v FROM <t> WHERE <where>": 2,
+        "CREATE INDEX IF NOT EXISTS temp.mine_k ON mine (k)": 1,
+        "DROP TABLE IF EXISTS temp.mine": 0.5,
+    },
+    "private_write": {
+        "INSERT INTO mine VALUES ($id, $n), ($id, py($n))": 3,
+        "INSERT INTO mine SELECT id, n FROM <t> WHERE <where> ORDER BY <key>": 3,
+        "INSERT INTO mine SELECT id, py(n) FROM <t> WHERE <where> ORDER BY <key>": 1,
+        "UPDATE mine SET v = (SELECT max(n) FROM <t> WHERE id = k)": 1,
+        "DELETE FROM mine WHERE v = $n OR k NOT IN (SELECT id FROM <t>)": 2,
+    },
+    "private_read": {
+        "SELECT * FROM mine": 2,
+        "SELECT v, n FROM mine JOIN <t> ON id = k": 2,
+        "SELECT id, n FROM <t> WHERE id IN (SELECT k FROM temp.mine WHERE v > $small)": 1,
+        "SELECT py(name) AS name, py(n) AS n FROM <t> WHERE <where>": 2,
+        "SELECT count(*) FROM <t> WHERE py(n) = $small": 1,
+    },
+    "private_split": {
+        "UPDATE <t> SET n = py(n + $small) WHERE <where><returning>": 3,
+        "UPDATE <t> SET name = py(name), state = $state WHERE <by_key><returning>": 2,
+        "UPDATE <t> SET <set> WHERE py(n) = $small AND <by_prefix>": 1,
+        "UPDATE <t> SET n = (SELECT max(v) FROM mine WHERE k = id) WHERE id IN (SELECT k FROM mine)": 2,
+        "UPDATE <t> SET n = m.v FROM (SELECT k, min(v) AS v FROM mine GROUP BY k) m WHERE k = id": 1,
+        "DELETE FROM <t> WHERE py(n) = $small<returning>": 1,
+        "DELETE FROM <t> WHERE id IN (SELECT k FROM mine WHERE v = $n)": 1,
+        "<verb> INTO <t> (<key>, name, n) VALUES (<new_key>, py($name), py($n))<returning>": 2,
+        "REPLACE INTO counter SELECT 'mine', count(*) FROM mine": 1,
     },
     "verb": {"INSERT": 20, "INSERT OR IGNORE": 2, "REPLACE": 2, "INSERT OR ROLLBACK": 0.3},
     "upsert": {
@@ -174,6 +227,15 @@ class Statements:
         if self.schema.has_search:  # whenever FTS5 stores what it has buffered, that sets changes()
             text = text.replace("changes()", "last_insert_rowid()")
         return Step(0, "execute", *self._bind(text, style))
+
+    def private(self) -> Step:
+        """Return a statement that uses what only the connection has."""
+        if self.random.random() < 0.9:
+            return self.step("<private>")
+        steps = [
+            self.step("UPDATE <t> SET n = py(n + $small) WHERE <by_key>", "?") for _ in range(3)
+        ]
+        return Step(0, "executemany", steps[0].sql, [step.parameters for step in steps])
 
     def many(self) -> Step:
         """Return an `executemany`."""
@@ -290,6 +352,7 @@ class Statements:
             "key": lambda: ", ".join(table.key),
             "unique": lambda: choice(["<key>", "name"]) if table.has_unique_name else "<key>",
             "by_key": lambda: " AND ".join(self._equal(self._key())),
+            "new_key": lambda: ", ".join(map(self._hold, table.key_of(self.random.randint(4, 12)))),
             "by_prefix": lambda: self._equal(self._key())[0],
             "by_parent": lambda: " AND ".join(self._equal(self._parent())),
             "set_parent": lambda: ", ".join(self._equal(self._parent())),

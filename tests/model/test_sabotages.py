@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Generator
+from contextlib import nullcontext
 from typing import Any, NamedTuple, cast
 from unittest import mock
 
 import pytest
 
 from pyrqlite import SerializationError
+from pyrqlite._database.outcome import Outcome
 from tests.model.histories import random_program
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker
@@ -37,6 +39,16 @@ def flow_returns(value: object) -> Callable[..., object]:
     return flow
 
 
+def row_by_row(
+    session: Any, transaction: Any, split: Any, rows: Any, run: Any
+) -> Generator[Any, Any, object]:
+    found = yield from run(split.query, [split.query_values(rows[0])])
+    for row in found.rows:
+        write, values = split.write(rows[0], [row], len(row))
+        yield from run(write, [values])
+    return Outcome(rowcount=len(found.rows))
+
+
 def history(mode: Mode, *lines: str) -> Program:
     """Return a program of lines such as "0 begin". Client 0 has this mode, and client 1 autocommit."""
     steps: list[Step] = []
@@ -59,11 +71,14 @@ def history(mode: Mode, *lines: str) -> Program:
 SETUP = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, n INT, tag INT)",
     "CREATE TABLE word (name TEXT PRIMARY KEY)",
+    "CREATE TABLE link (id INTEGER PRIMARY KEY, next REFERENCES link)",
     "INSERT INTO t (n) VALUES (1), (2)",
 )
 GET, RAISE = "SELECT n FROM t WHERE id = 1", "UPDATE t SET n = n + 1 WHERE id = 1"
 WORD, ROWID = "INSERT INTO word VALUES ('a')", "SELECT last_insert_rowid() AS id"
 STALE_READ = history("serializable", f"0 {GET}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
+CLAIM = "UPDATE t SET tag = n WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1)"
+MINE, FILL = "0 CREATE TEMP TABLE mine (k, v)", "0 INSERT INTO mine SELECT id, n FROM t"
 TRANSACTION = "_transaction.transaction.Transaction"
 SABOTAGES = {
     "unknown is unknown": Sabotage(
@@ -131,6 +146,48 @@ SABOTAGES = {
         "_transaction.commit.needs_replay",
         mock.Mock(side_effect=SerializationError("no")),
         history("serializable", f"0 {RAISE}", "0 commit"),
+    ),
+    "the query of a split write is validated": Sabotage(
+        f"{TRANSACTION}.validating_reads",
+        returns(nullcontext()),
+        history("read committed", f"0 {CLAIM}", f"1 {RAISE}", "0 commit"),
+    ),
+    "a split write is one statement": Sabotage(
+        "_transaction.split.run_split",
+        row_by_row,
+        history("serializable", "0 INSERT INTO link SELECT id, 3 - id FROM t"),
+    ),
+    "a split write does not see its own changes": Sabotage(
+        "_plan.split._sees_own_changes",
+        returns(False),
+        history(
+            "serializable",
+            "0 UPDATE t SET n = 5 + (SELECT total(n) FROM t o WHERE o.id < t.id)",
+            "0 commit",
+        ),
+    ),
+    "first rows make up for changed ones": Sabotage(
+        "_sandbox.loaded_covers.LoadedCovers.note_write",
+        returns(None),
+        history("serializable", "0 DELETE FROM t WHERE id = 1", f"0 {CLAIM}"),
+    ),
+    "a function sees the rows of the commit": Sabotage(
+        "_transaction.log.Log.asserted",
+        returns({}),
+        history("serializable", "0 UPDATE t SET tag = py(n)", f"1 {RAISE}", "0 commit"),
+    ),
+    "TEMP follows a rollback": Sabotage(
+        "_sandbox.connection_sandbox.ConnectionSandbox.rollback",
+        lambda sandbox: sandbox.commit(),
+        history("autocommit", MINE, "0 begin", FILL, "0 rollback", "0 SELECT * FROM mine"),
+    ),
+    "TEMP follows a savepoint": Sabotage(
+        "_sandbox.connection_sandbox.ConnectionSandbox.rollback_to",
+        returns(None),
+        history(
+            "autocommit",
+            *[MINE, "0 begin", "0 SAVEPOINT s", FILL, "0 ROLLBACK TO s", "0 SELECT * FROM mine"],
+        ),
     ),
     "known is known": Sabotage(
         "_database.outcome.ConnectionState.record",
