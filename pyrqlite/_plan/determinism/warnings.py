@@ -41,8 +41,9 @@ _MESSAGES = {
     "end its ORDER BY with a unique key",
     "steps": "UPDATE {} moves rows along a unique index one by one: on a node that takes them in another order the "
     "whole transaction may fail, and be missing there; update row by row, or move the values out of the way first",
-    "rowid": "a write uses the rowid of {}, which is not an INTEGER PRIMARY KEY: each node can number these rows "
-    "anew (VACUUM), and may then write others, or fail; give the table a key",
+    "rowid": "a write uses the rowid of {}, because it names that or because the driver has no key to find the "
+    "rows by: a node with -auto-vacuum-int numbers them anew, and may then write others, or fail; give the "
+    "table an INTEGER PRIMARY KEY, or do without that flag",
 }
 
 
