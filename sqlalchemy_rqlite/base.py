@@ -151,6 +151,11 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         cursor: DBAPICursor = self.create_default_cursor().with_streams()
         return cursor
 
+    def post_exec(self) -> None:
+        """Keep SQLAlchemy from fetching after a statement without rows, if the connection has `stream_results`."""
+        if self._is_server_side and self.cursor.description is None:
+            self._is_server_side = False
+
     def _setup_ins_pk_from_lastrowid(self) -> Sequence[Any]:
         compiled: Any = self.compiled
         make_key = compiled._inserted_primary_key_from_lastrowid_getter

@@ -325,6 +325,16 @@ class TestStatements:
             )
             assert [len(part) for part in stream.partitions()] == [10, 10, 5]
 
+    def test_a_connection_that_streams_can_write(self, filled: Engine) -> None:
+        with filled.begin() as connection:
+            connection.execution_options(stream_results=True)
+            connection.execute(sa.text("CREATE TEMP TABLE seen (id)"))
+            connection.execute(insert(Author), [{"name": "a"}, {"name": "b"}])
+            assert (
+                connection.execute(sa.update(Author).values(name=Author.name + "x")).rowcount == 2
+            )
+            assert sorted(connection.scalars(select(Author.name))) == ["ax", "bx"]
+
     def test_recursive_cte_window_and_exists(self, filled: Engine) -> None:
         numbers = select(sa.literal(1).label("n")).cte("numbers", recursive=True)
         numbers = numbers.union_all(select(numbers.c.n + 1).where(numbers.c.n < 5))
