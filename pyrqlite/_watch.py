@@ -23,13 +23,14 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._forks import with_lock
+from pyrqlite._plan.placement import Placement
 from pyrqlite._plan.plan import access_of
 from pyrqlite._plan.regions import ANYTHING, EVERYTHING
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.statement import StatementKind, parse
 from pyrqlite._transport.io import Flow
-from pyrqlite.errors import Error, ProgrammingError
+from pyrqlite.errors import Error, NotSupportedError, ProgrammingError
 from pyrqlite.types import adapt
 
 _FILE_SECONDS = 0.01
@@ -48,6 +49,7 @@ class WatchedQuery:
         self.session = EngineSession(
             session.database, session.cluster, session.options, session.state, Mode(autocommit=True)
         )
+        self._owner = session
         self.names: frozenset[str] = frozenset()
         self._options = options.replace(level=None, freshness=None, freshness_strict=False)
         self.notify = notify
@@ -64,6 +66,9 @@ class WatchedQuery:
         statement = parse(sql)
         if statement.kind is not StatementKind.READ:
             raise ProgrammingError("only a query can be watched: a SELECT or VALUES")
+        sandbox = self._owner.client and self._owner.client.sandbox
+        if sandbox and (name := Placement(statement, sandbox, None).cause):
+            raise NotSupportedError(f"{name} cannot be watched: only this connection has it")
         schema = yield from current_schema(self.session)
         values = [checked(value, adapt) for value in statement.placeholders.arrange(parameters)]
         access = access_of(statement, [values], schema)

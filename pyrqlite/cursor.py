@@ -105,7 +105,8 @@ class Cursor(BaseCursor[R]):
     def executescript(self, sql_script: str) -> Self:
         """Run the statements of a script and return this cursor. All are applied, or none.
 
-        A VACUUM commits what comes before it.
+        A VACUUM commits what comes before it. If the script uses a TEMP table, and has a PRAGMA, a VACUUM or a
+        BEGIN, it runs as in `sqlite3`: statement by statement.
 
         Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
         """

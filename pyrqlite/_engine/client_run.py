@@ -46,6 +46,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.splice import Edit
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transaction.fetch import fetch_statement, rows_in_value
+from pyrqlite._transaction.split import add_outcome
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     DatabaseError,
@@ -64,6 +65,7 @@ if TYPE_CHECKING:
 # Runs a statement that has nothing of the client.
 Server = Callable[[EngineSession, Statement, Rows, CallOptions], Flow[Outcome]]
 _Fetched = list[tuple[Layout, Sequence[Row]]]
+_MOST_RECURRING_VALUES = 32  # the texts for longer lists are not worth a place in a cache
 _MISSING_FUNCTION = re.compile(r"no such function: (\w+)")
 
 
@@ -156,7 +158,7 @@ class _ClientRun:
         if statement.is_dml:
             return (yield from write_split(session, statement, rows, self._options, self._run_part))
         if isinstance(root, tree.CreateTableAs):
-            return (yield from self._create_table(statement, rows[0]))
+            return (yield from self._as_one(lambda: self._create_shared(statement, rows[0])))
         if statement.kind is StatementKind.DEFINITION:
             raise NeedsServer("each node has to compute it for each later write")
         return (yield from self._query(statement, [*rows[0]]))
@@ -236,11 +238,10 @@ class _ClientRun:
         )
         if not covers:
             return []
-        [texts] = (
-            yield from self._send(
-                fetch_statement(covers, session.database.capabilities), values, locks
-            )
-        ).rows
+        fetch = fetch_statement(covers, session.database.capabilities)
+        if len(values) - len(statement.placeholders.all) <= _MOST_RECURRING_VALUES:
+            fetch = statement.variant(fetch.text)  # to plan it costs more than to run it
+        [texts] = (yield from self._send(fetch, values, locks)).rows
         if session.has_text_factory:
             check_texts([texts])  # the client's SQLite cannot get them
         return [
@@ -303,17 +304,13 @@ class _ClientRun:
 
     # Writes
 
-    def _create_table(self, create: Statement, values: Row) -> Flow[Outcome]:
-        """Run a CREATE TABLE AS of the cluster, all or nothing."""
+    def _as_one(self, write: Callable[[], Flow[Outcome]]) -> Flow[Outcome]:
+        """Run a write of several steps, all or nothing."""
         transaction = self._session.for_statement(writes=False)
         if transaction is None:
-            return (
-                yield from in_own_transaction(
-                    self._session, lambda _: self._create_shared(create, values)
-                )
-            )
+            return (yield from in_own_transaction(self._session, lambda _: write()))
         with transaction.all_or_nothing():
-            return (yield from self._create_shared(create, values))
+            return (yield from write())
 
     def _create_shared(self, given: Statement, values: Row) -> Flow[Outcome]:
         """Have the sandbox tell the columns, and send the server a table with these, and its rows."""
@@ -401,12 +398,23 @@ class _ClientRun:
         if bool(is_on) != sandbox.enforces_foreign_keys:
             sandbox.enforce_foreign_keys(bool(is_on))
 
+    def _write_each(
+        self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
+    ) -> Flow[Outcome]:
+        """Fetch and write for one row after the other. What one writes may lead the next to other rows."""
+        total = Outcome(rowcount=0, total_changes=0, is_complete=True)
+        for row in rows:
+            add_outcome(total, (yield from self._write_rows(write, [row], sandbox)))
+        return total
+
     def _write_rows(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[Outcome]:
         """Run a write once for each row, all or nothing. The cluster is read first, since that takes time."""
         session, placement = self._session, (yield from place(self._session, self._client, write))
         schema = yield from self._schema_for(placement)
+        if len(rows) > 1 and schema is not None and not placement.shared.isdisjoint(schema.objects):
+            return (yield from self._as_one(lambda: self._write_each(write, rows, sandbox)))
         source = yield from self._source_on_server(write, rows, placement)
         found: _Fetched = []
         for row in rows if source is None and (schema is not None or write.calls_state) else ():

@@ -28,6 +28,7 @@ from pyrqlite._engine.settings import (
     accept_setting,
     apply_settings,
 )
+from pyrqlite._engine.split import in_own_transaction
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.definitions import used_names
@@ -64,6 +65,7 @@ from pyrqlite.errors import (
 
 # A script of only these leaves the schema, and so the reserved keys, as they are.
 _ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
+_OF_TRANSACTIONS = (*_ROW_KINDS, StatementKind.DEFINITION, StatementKind.EMPTY)
 
 
 def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[Outcome]:
@@ -73,7 +75,7 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
     transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
     before it and what comes after it are applied separately. So are the parts with foreign keys off and on.
 
-    If it uses what only the client has, its statements run one by one, as in `sqlite3`.
+    If it uses what only the client has, its statements run one by one.
     """
     session.drop_refused()
     yield from commit_open(session)
@@ -90,11 +92,20 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
 def _one_by_one(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
+    """Run them in one transaction, if they can be. Else an error may leave the only copy of some rows in TEMP."""
     mode, options = session.mode, replace(options, queue=False, wait=False)
-    session.mode = replace(mode, autocommit=True)
-    try:
+
+    def run() -> Flow[Outcome]:
         for statement in statements:
             yield from execute(session, statement.text, None, options)
+        return Outcome()
+
+    is_one = all(each.kind in _OF_TRANSACTIONS for each in statements) and (
+        not session.has_sqlite3_interface or any(each.is_temporary for each in statements)
+    )
+    session.mode = replace(mode, autocommit=True)
+    try:
+        yield from in_own_transaction(session, lambda _: run()) if is_one else run()
     finally:
         session.mode = mode
 

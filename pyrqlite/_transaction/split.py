@@ -54,7 +54,7 @@ def run_split(
     with transaction.all_or_nothing():
         for values in rows:
             write, bound = yield from _constants(session, transaction, split, values, run)
-            _add(total, (yield from run(write, [bound])))
+            add_outcome(total, (yield from run(write, [bound])))
     return total
 
 
@@ -145,7 +145,7 @@ def _saves_dry_runs(
     return bool(count <= most and length <= _MOST_BYTES)
 
 
-def _add(total: Outcome, outcome: Outcome) -> None:
+def add_outcome(total: Outcome, outcome: Outcome) -> None:
     """Add the outcome of one more run."""
     total.rowcount = -1 if outcome.rowcount < 0 else total.rowcount + outcome.rowcount
     total.changes = outcome.changes

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
@@ -85,6 +86,43 @@ def test_it_cannot_be_queued(other: Connection) -> None:
     other.execute("CREATE TEMP TABLE t (id)")
     with pytest.raises(pyrqlite.NotSupportedError, match="queue"):
         other.execute("DELETE FROM t", queue=True)
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_each_row_of_executemany_sees_the_last(one: Connection, autocommit: bool) -> None:
+    one.autocommit = autocommit
+    one.execute("INSERT INTO t (id, a) VALUES (10, 2), (20, 7)")
+    one.execute("INSERT INTO seen VALUES (1, 0)")
+    step = "INSERT INTO seen SELECT t.a, ?1 + 1 FROM t JOIN seen USING (id) WHERE seen.a = ?1"
+    with pytest.raises(pyrqlite.IntegrityError):
+        one.executemany(step, [(0,), (1,), (0,)])
+    assert one.executemany(step, [(0,), (1,), (2,)]).rowcount == 3
+    assert query(one, "SELECT id FROM seen ORDER BY a") == [(1,), (10,), (2,), (20,)]
+
+
+def test_a_script_that_fails_leaves_no_rows_only_there(one: Connection, other: Connection) -> None:
+    rebuild = """
+        CREATE TEMP TABLE kept AS SELECT id, a FROM t;
+        DROP TABLE t;
+        CREATE TABLE t (id INTEGER PRIMARY KEY, a CHECK (a < {}));
+        INSERT INTO t SELECT * FROM kept;
+        DROP TABLE kept;
+    """
+    with pytest.raises(pyrqlite.IntegrityError):
+        one.executescript(rebuild.format(15))
+    assert query(other, "SELECT id, a FROM t") == [(1, 10), (2, 20)]
+    one.executescript(rebuild.format(25))
+    assert not one.in_transaction
+    assert query(other, "SELECT * FROM t") == [(1, 10), (2, 20)]
+
+
+def test_it_cannot_be_watched(server: RunningServer) -> None:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.execute("CREATE TEMP TABLE t (id)")
+        with pytest.raises(pyrqlite.NotSupportedError, match=r"temp\.t cannot be watched"):
+            next(connection.watch("SELECT id FROM t"))
+        with closing(connection.watch("SELECT count(*) FROM main.t")) as counts:
+            assert next(counts) == [(2,)]
 
 
 FORK = """
