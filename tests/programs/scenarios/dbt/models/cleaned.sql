@@ -1,0 +1,1 @@
+select id, upper(shop) as shop, price, batch from {{ ref('sale') }}

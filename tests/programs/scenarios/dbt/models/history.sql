@@ -1,0 +1,3 @@
+{{ config(materialized="incremental", unique_key="id") }}
+select * from {{ ref('cleaned') }}
+{% if is_incremental() %} where batch > (select max(batch) from {{ this }}) {% endif %}

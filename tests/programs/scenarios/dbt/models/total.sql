@@ -1,0 +1,2 @@
+{{ config(materialized="table") }}
+select shop, sum(price) as price from {{ ref('history') }} group by shop

@@ -1,0 +1,25 @@
+"""Ibis computes with functions in Python, and keeps data frames in temporary tables."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+
+pytest.importorskip("ibis")
+pytestmark = pytest.mark.cluster
+
+SALES = f"python {shlex.quote(str(SCENARIOS / 'ibis_sales.py'))}"
+
+
+def test_analysis(compare: Comparison, foreign_keys: bool) -> None:
+    def scenario(site: Site) -> list[str]:
+        site.run(f"{SALES} load")
+        site.kill_leader()
+        return [site.run(f"{SALES} ask"), site.query("SELECT * FROM report ORDER BY 1")]
+
+    answers, report = compare(scenario, "sales.db", foreign_keys=foreign_keys)
+    assert "Hafen" in answers
+    assert report.count("\n") == 3

@@ -1,0 +1,42 @@
+"""The issue tracker Trac is set up and upgraded. Its upgrades copy tables through temporary ones."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from tests.programs.conftest import SCENARIOS, Comparison, Site
+
+pytest.importorskip("trac")
+pytestmark = pytest.mark.cluster
+
+PYTHON = "env PYTHONWARNINGS=ignore"
+TICKETS = f"{PYTHON} python {shlex.quote(str(SCENARIOS / 'trac_tickets.py'))}"
+
+
+def test_an_upgrade(compare: Comparison, foreign_keys: bool) -> None:
+    def scenario(site: Site) -> list[str]:
+        def admin(command: str) -> str:
+            return site.run(f"{PYTHON} trac-admin project {command}")
+
+        (site.folder / "project/db").rmdir()  # Trac wants an empty folder
+        admin("initenv Garden sqlite:db/trac.db")
+        site.run(f"{TICKETS} make")
+        site.kill_leader()
+        return [
+            admin("upgrade"),
+            admin("milestone rename milestone1 spring"),
+            site.run(f"{TICKETS} show"),
+            admin("permission list anonymous"),
+            site.query("SELECT * FROM enum ORDER BY type, name"),
+            site.query("SELECT type, name, sql FROM sqlite_master ORDER BY name"),
+            site.query("SELECT value FROM system WHERE name = 'database_version'"),
+        ]
+
+    upgrade, _, tickets, *_, version = compare(
+        scenario, "project/db/trac.db", foreign_keys=foreign_keys
+    )
+    assert "Upgrade done" in upgrade
+    assert tickets.count("spring") == 4
+    assert version != "('41',)\n"
