@@ -2,7 +2,7 @@
 
 None of that reaches the cluster. So each `connect` compares the file with the state that the run knows: that at its
 start, or the one that a process of it has noted since. A file that is missing at the start tells nothing, because
-a new machine has none either.
+a new machine has none either. So a run that has deleted it, and has got no error, leaves a tombstone for the next.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ _CONTENT = f"""
 _WRITE_VERSION, _READ_ONLY = 18, 3
 _NOTE = struct.Struct("QQqQ")
 NO_FILE = FileState(0, 0, 0, 0)  # it is missing, or empty
+DELETED = FileState(0, _SIZE, 0, 0)  # no file has it
 _held: set[tuple[str, int]] = set()  # paths and inodes
 
 
@@ -102,7 +103,7 @@ def is_unchanged(path: str, known: FileState) -> bool:
 def noted_state(route: Route) -> FileState | None:
     """Return the state that a process has noted in the marker; None if there is none, or it cannot be read."""
     with suppress(OSError, struct.error), open(route.marker, "rb") as marker:
-        return FileState(*_NOTE.unpack(marker.read()))
+        return FileState(*_NOTE.unpack_from(marker.read()))
     return None
 
 
@@ -119,6 +120,7 @@ def check_placeholder(path: str) -> None:
                 f"pyrqlite load {shlex.quote(route.url)} {shlex.quote(path)}"
             )
         if known != NO_FILE and _has_old_tables(path, route):
+            _write_marker(route, _NOTE.pack(*known) + b"refused")
             raise NotSupportedError(
                 f"{path} was deleted or replaced, but it is redirected, and the cluster still has its tables. "
                 "To begin anew, drop them, or take an empty cluster. To keep them, start the program again, "
@@ -150,10 +152,33 @@ def _note(path: str, route: Route) -> None:
     """Tell this process and the others of the run which state the file has."""
     state = state_of(path)
     routes[path] = route._replace(state=state)
-    # The marker may be gone, or the program has become another user.
-    with suppress(OSError), open(route.marker, "r+b") as marker:
-        marker.write(_NOTE.pack(*state))
+    _write_marker(route, _NOTE.pack(*state))
     hold(path, state)
+
+
+def _write_marker(route: Route, content: bytes) -> None:
+    # It may be gone, or the program has become another user.
+    with suppress(OSError), open(route.marker, "r+b") as marker:
+        marker.write(content)
+
+
+def was_refused(route: Route) -> bool:
+    """Return whether a process of the run has got the error for a deleted file."""
+    return _size_of(route.marker) > _NOTE.size
+
+
+def leave_tombstone(path: str) -> None:
+    """Tell the next run that the program has deleted its file."""
+    with suppress(OSError), open(f"{path}-deleted", "w") as file:
+        file.write("pyrqlite: a program has deleted its file, but the cluster has kept its data.\n")
+
+
+def take_tombstone(path: str) -> bool:
+    """Remove the tombstone, and return whether there was one."""
+    with suppress(OSError):
+        os.remove(f"{path}-deleted")
+        return True
+    return False
 
 
 def hold(path: str, state: FileState) -> None:

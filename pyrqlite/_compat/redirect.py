@@ -20,14 +20,18 @@ import pyrqlite
 from pyrqlite._compat.patch import PASSWORDS, VARIABLE, patch
 from pyrqlite._compat.paths import DatabaseName, Password, Route, redirected_path, routes
 from pyrqlite._compat.placeholder import (
+    DELETED,
     cluster_has_tables,
     has_content,
     hold,
     is_unchanged,
+    leave_tombstone,
     make_placeholder,
     may_have_data,
     noted_state,
     state_of,
+    take_tombstone,
+    was_refused,
 )
 from pyrqlite.errors import InterfaceError, OperationalError, hides_locals
 from pyrqlite.options import split_password
@@ -62,8 +66,12 @@ class Redirection:
             is_new_here = _prepare_file(self._path, connection, cluster)
         descriptor, marker = tempfile.mkstemp(prefix="pyrqlite-")
         os.close(descriptor)
-        routes[self._path] = Route(url, password_in_url or password, marker, state_of(self._path))
-        hold(self._path, routes[self._path].state)
+        if take_tombstone(self._path) and is_new_here:  # the first connect will raise
+            state = DELETED
+        else:
+            state = state_of(self._path)
+            hold(self._path, state)
+        routes[self._path] = Route(url, password_in_url or password, marker, state)
         _publish()
         self._owner = os.getpid()
         # It must not end there: other exit handlers may run later, and would write to the file.
@@ -93,6 +101,7 @@ class Redirection:
             return
         route = routes[self._path]
         noted, has_marker = noted_state(route), os.path.exists(route.marker)
+        is_told = was_refused(route)
         with suppress(OSError):  # it is gone, or the program has become another user
             os.remove(route.marker)
         if has_marker and noted is None:
@@ -108,9 +117,10 @@ class Redirection:
                 "than sqlite3 has written it, or ATTACH, or a process without this environment"
             )
         elif known.size:
+            if not is_told:
+                leave_tombstone(self._path)
             _say(
-                f"warning: {self._path} was deleted or replaced, but the cluster has kept its data: the next "
-                "start goes on with that"
+                f"warning: {self._path} was deleted or replaced, but the cluster has kept its data"
             )
 
     def __enter__(self) -> Self:

@@ -90,6 +90,16 @@ def test_a_change_is_refused(
     assert on_cluster(filled, "SELECT a FROM t") == [(1,)]
 
 
+def test_the_next_run_is_told_once(filled: RunningServer) -> None:
+    with redirect(FILE, filled.url):
+        FILE.unlink()
+    with redirect(FILE, filled.url), pytest.raises(sqlite3.NotSupportedError, match="deleted"):
+        execute()
+    with redirect(FILE, filled.url):
+        assert execute() == [(1,)]
+    assert os.listdir() == ["app.db"]
+
+
 def test_a_file_with_data_is_watched_too(filled: RunningServer) -> None:
     FILE.unlink()
     make_file(str(FILE))
