@@ -21,7 +21,9 @@ def test_a_merge(compare: Comparison, foreign_keys: bool, dataset: str) -> None:
         site.kill_leader()
         second = site.run(f"{LOAD} {dataset} 10")
         if site.cluster is not None:
-            assert ("not replicated" in first) == (dataset != "main")
+            assert (
+                "not replicated" in first
+            )  # for `main` too: a merge passes through an attached file
         tables = site.query("SELECT name FROM sqlite_master WHERE name GLOB 'orders*' ORDER BY 1")
         return [first.splitlines()[-1], second.splitlines()[-1], tables]
 
