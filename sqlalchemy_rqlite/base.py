@@ -16,6 +16,7 @@ from sqlalchemy.dialects.sqlite.base import (
     SQLiteDialect,
     SQLiteExecutionContext,
 )
+from sqlalchemy.engine.cursor import CursorFetchStrategy
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 import pyrqlite
@@ -153,8 +154,8 @@ class RqliteExecutionContext(SQLiteExecutionContext):
 
     def post_exec(self) -> None:
         """Keep SQLAlchemy from fetching after a statement without rows, if the connection has `stream_results`."""
-        if self._is_server_side and self.cursor.description is None:
-            self._is_server_side = False
+        if self.execution_options.get("stream_results") and self.cursor.description is None:
+            self.cursor_fetch_strategy = CursorFetchStrategy()  # only the default one is replaced
 
     def _setup_ins_pk_from_lastrowid(self) -> Sequence[Any]:
         compiled: Any = self.compiled

@@ -192,7 +192,8 @@ class Split:
                 raise NeedsServer("it has both FROM and LIMIT")
             else:
                 tables.append(self._sources(write.from_))
-        parts = [self._part(write.with_), "SELECT", _join(columns, ", "), "FROM"]
+        selected = _join(columns, ", ")
+        parts: list[Part | str] = [self._part(write.with_), "SELECT", selected, "FROM"]
         parts.append(_join(tables, ", "))
         if write.where:
             parts += ["WHERE", self._part(write.where)]

@@ -328,7 +328,7 @@ class TestStatements:
     def test_a_connection_that_streams_can_write(self, filled: Engine) -> None:
         with filled.begin() as connection:
             connection.execution_options(stream_results=True)
-            connection.execute(sa.text("CREATE TEMP TABLE seen (id)"))
+            sa.Table("other", sa.MetaData(), sa.Column("n", sa.Integer)).create(connection)
             connection.execute(insert(Author), [{"name": "a"}, {"name": "b"}])
             assert (
                 connection.execute(sa.update(Author).values(name=Author.name + "x")).rowcount == 2
