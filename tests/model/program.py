@@ -133,8 +133,9 @@ class Outcome(NamedTuple):
         return str({name: value for name, value in pairs if value != self._field_defaults[name]})
 
 
-def py(value: Any) -> Any:
+def py(*arguments: Any) -> Any:
     """The function that each connection defines in Python."""
+    [value] = arguments
     if isinstance(value, str):
         return value.swapcase()
     return value % 4 if isinstance(value, int | float) else value
