@@ -65,6 +65,7 @@ os._exit(0)
 
 
 @pytest.mark.parametrize("steps", ["close", "fork", "close fork", ""])
+@pytest.mark.slow
 def test_reused_descriptors_are_left_alone(
     embedded_server: RunningServer, tmp_path: Path, steps: str
 ) -> None:

@@ -61,6 +61,7 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_example_runs_twice_and_tour_runs(clone: Path, tmp_path: Path) -> None:
     activate = f"source '{clone}/.venv/bin/activate'\n"
     # Outside of the clone, Python finds only what was installed.

@@ -24,8 +24,10 @@ from pyrqlite._transport.io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
+from tests.support.worlds import World, asyncio_is_slow
 from tests.transactions.clients import Connect, as_another_client, counting, query
+
+world = asyncio_is_slow
 
 
 def ids(connection: Connection) -> list[int]:

@@ -319,6 +319,7 @@ class TestObservation:
         assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # it comes after the commit
+    @pytest.mark.slow
     def test_without_assertions_the_change_goes_unseen(
         self, case: Case, one: Connection, filled: Connection
     ) -> None:

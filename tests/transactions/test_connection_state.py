@@ -17,8 +17,10 @@ from pyrqlite import (
 )
 from pyrqlite._transport.io import Request, Response
 from pyrqlite.node import Node
-from tests.support.worlds import SYNC, World, replace_transport
+from tests.support.worlds import SYNC, World, asyncio_is_slow, replace_transport
 from tests.transactions.clients import Connect, Counting, counting, query
+
+world = asyncio_is_slow
 
 SCHEMA = """
     CREATE TABLE user (id INTEGER PRIMARY KEY, name UNIQUE, n CHECK (n < 9));

@@ -10,7 +10,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect
+
+world = asyncio_is_slow
 
 PAGE = (Path(__file__).parents[2] / "docs" / "transactions.md").read_text(encoding="utf-8")
 HEADER, _, *ROWS = (

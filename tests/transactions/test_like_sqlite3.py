@@ -16,8 +16,11 @@ from pyrqlite._plan.driver_tables import QUEUE
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
+from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect
 from tests.transactions.waiting import Clock, keep
+
+world = asyncio_is_slow
 
 LEVELS = ["", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"]
 

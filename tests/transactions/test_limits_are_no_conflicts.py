@@ -42,6 +42,7 @@ def fill(connection: Connection | sqlite3.Connection, values: list[Any]) -> None
 
 @pytest.mark.parametrize("read", READS.values(), ids=READS)
 @pytest.mark.parametrize("values", ROWS.values(), ids=ROWS)
+@pytest.mark.slow
 def test_a_lone_client_saves_any_row(
     one: Connection, other: Connection, fake_clock: FakeClock, values: list[Any], read: str
 ) -> None:

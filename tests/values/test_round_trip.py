@@ -88,6 +88,7 @@ def test_values_whose_storage_class_depends_on_the_release(
 
 
 @pytest.mark.parametrize("declared", ["", "TEXT", "DATE", "BOOLEAN", "REAL"])
+@pytest.mark.slow
 def test_every_value_for_itself(connection: Connection, declared: str) -> None:
     """One row, one value: where answers take their plain forms."""
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
@@ -108,6 +109,7 @@ def test_every_value_for_itself(connection: Connection, declared: str) -> None:
     "clause",
     ["RETURNING v", "RETURNING id, v AS w", "RETURNING *", "RETURNING v, typeof(v), v IS NULL"],
 )
+@pytest.mark.slow
 def test_returning(connection: Connection, declared: str, clause: str) -> None:
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     reference = Reference()
@@ -138,6 +140,7 @@ EXPRESSIONS = [
 
 
 @pytest.mark.parametrize("items", EXPRESSIONS)
+@pytest.mark.slow
 def test_every_parameter_of_a_query(connection: Connection, items: str) -> None:
     reference = Reference()
     sql = f"SELECT {items}"

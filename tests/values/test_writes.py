@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+import pytest
 from hypothesis import given
 
 import pyrqlite
@@ -216,6 +217,7 @@ def one_by_one(made: Work) -> tuple[Stored, int | None]:
 
 @examples(60)
 @given(choose=choosers())
+@pytest.mark.slow
 def test_executemany(choose: Chooser, url: str) -> None:
     made = work(choose)
     expected, changed = one_by_one(made)

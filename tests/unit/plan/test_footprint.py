@@ -202,6 +202,7 @@ def check_random(seed: int) -> bool:
 
 @examples(60)
 @given(st.integers(0, 1 << 32))
+@pytest.mark.slow
 def test_no_table_is_missed(seed: int) -> None:
     check_random(seed)
 

@@ -230,6 +230,7 @@ VACUUM @ ! ATTACH @ AS @ ! DETACH @
 
 
 @pytest.mark.parametrize("place", re.split(r" ! |\n", PLACES.strip()))
+@pytest.mark.slow
 def test_each_keyword_as_a_name(place: str, oracle: Syntaqlite) -> None:
     assert sum(compare(place.replace("@", word), oracle) for word in sorted(apsw.keywords))
 

@@ -140,6 +140,7 @@ WORDS = st.sampled_from(
 
 @given(st.lists(WORDS, min_size=1, max_size=9).map(" ".join))
 @examples(330)
+@pytest.mark.slow
 def test_whatever_sqlite_takes_is_of_the_right_kind(sql: str) -> None:
     try:
         details = query_details(DATABASE, sql)
