@@ -93,7 +93,7 @@ def test_each_row_of_executemany_sees_the_last(one: Connection, autocommit: bool
     one.autocommit = autocommit
     one.execute("INSERT INTO t (id, a) VALUES (10, 2), (20, 7)")
     one.execute("INSERT INTO seen VALUES (1, 0)")
-    step = "INSERT INTO seen SELECT t.a, ?1 + 1 FROM t JOIN seen USING (id) WHERE seen.a = ?1"
+    step = "INSERT INTO seen SELECT t.a, ?1 + 1 FROM t, seen WHERE t.id = seen.id AND seen.a = ?1"
     with pytest.raises(pyrqlite.IntegrityError):
         one.executemany(step, [(0,), (1,), (0,)])
     assert one.executemany(step, [(0,), (1,), (2,)]).rowcount == 3
