@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 def test_they_survive_a_failover(cluster: RqlitedCluster) -> None:
-    with closing(pyrqlite.connect(host=hosts_of(cluster))) as connection:
+    with closing(pyrqlite.connect(host=",".join(hosts_of(cluster)))) as connection:
         connection.executescript(
             "DROP TABLE IF EXISTS page; CREATE TABLE page AS VALUES (1), (2), (3)"
         )
