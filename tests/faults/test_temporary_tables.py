@@ -16,11 +16,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def test_they_survive_a_failover(cluster: RqlitedCluster) -> None:
     with closing(pyrqlite.connect(host=",".join(hosts_of(cluster)))) as connection:
         connection.executescript(
-            "DROP TABLE IF EXISTS page; CREATE TABLE page AS VALUES (1), (2), (3)"
+            "DROP TABLE IF EXISTS page; CREATE TABLE page (id INT PRIMARY KEY); INSERT INTO page VALUES (1), (2), (3)"
         )
-        connection.execute("CREATE TEMP TABLE doomed AS SELECT * FROM page WHERE column1 < 3")
+        connection.execute("CREATE TEMP TABLE doomed AS SELECT * FROM page WHERE id < 3")
         cluster.leader().kill()
-        assert connection.execute("DELETE FROM page WHERE column1 IN doomed").rowcount == 2
+        assert connection.execute("DELETE FROM page WHERE id IN doomed").rowcount == 2
         connection.commit()
         assert connection.execute(
             "SELECT * FROM page UNION ALL SELECT count(*) FROM doomed"
