@@ -16,7 +16,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def test_they_survive_a_failover(cluster: RqlitedCluster) -> None:
     with closing(pyrqlite.connect(host=",".join(hosts_of(cluster)))) as connection:
         connection.executescript(
-            "DROP TABLE IF EXISTS page; CREATE TABLE page (id INT PRIMARY KEY); INSERT INTO page VALUES (1), (2), (3)"
+            "DROP TABLE IF EXISTS page; CREATE TABLE page (id INT PRIMARY KEY);"
+            "INSERT INTO page VALUES (1), (2), (3)"
         )
         connection.execute("CREATE TEMP TABLE doomed AS SELECT * FROM page WHERE id < 3")
         cluster.leader().kill()
