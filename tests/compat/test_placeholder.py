@@ -34,6 +34,11 @@ def execute(sql: str = "SELECT a FROM t", path: Path = FILE) -> list[object]:
         return connection.execute(sql).fetchall()
 
 
+def after_deletion(make: Callable[[], object]) -> None:
+    FILE.unlink()
+    make()
+
+
 @pytest.fixture
 def filled(server: RunningServer) -> RunningServer:
     """A cluster with a table, and its placeholder of an earlier day."""
@@ -63,10 +68,10 @@ def test_it_is_a_database_that_nobody_takes_for_the_data(filled: RunningServer) 
         (FILE.unlink, "To begin anew"),
         (lambda: FILE.rename("old.db"), "To begin anew"),
         (lambda: FILE.write_bytes(b""), "To begin anew"),
-        (lambda: (FILE.unlink(), FILE.touch()), "To begin anew"),
+        (lambda: after_deletion(FILE.touch), "To begin anew"),
         (lambda: shutil.copy("backup.db", FILE), "To go back to a backup"),
         (lambda: os.replace("backup.db", FILE), "To go back to a backup"),
-        (lambda: (FILE.unlink(), shutil.copy2("backup.db", FILE)), "To go back to a backup"),
+        (lambda: after_deletion(lambda: shutil.copy2("backup.db", FILE)), "To go back to a backup"),
         (lambda: shutil.copy("other.db", FILE), "pyrqlite load http"),
         (lambda: os.replace("other.db", FILE), "pyrqlite load http"),
     ],
@@ -123,9 +128,11 @@ def test_touch_and_chmod_change_nothing(
     filled: RunningServer, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with redirect(FILE, filled.url):
-        for change in (FILE.touch, lambda: FILE.chmod(0o600), lambda: FILE.open("a").close()):
-            change()
-            assert execute() == [(1,)]
+        FILE.touch()
+        assert execute() == [(1,)]
+        FILE.chmod(0o600)
+        FILE.open("a").close()
+        assert execute() == [(1,)]
     assert "warning" not in capsys.readouterr().err
 
 
