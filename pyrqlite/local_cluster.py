@@ -94,6 +94,7 @@ class LocalNode:
         """Start the process. It keeps the data that it has from before."""
         arguments = ["-node-id", str(self.number), "-http-addr", self._address]
         arguments += ["-raft-addr", self.raft_address]
+        arguments += ["-auto-optimize-int=0"]  # else each node chooses plans of its own
         if join is not None:
             arguments += ["-join", join, "-join-interval", "200ms", "-join-attempts", "50"]
         self._data.parent.mkdir(parents=True, exist_ok=True)

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 import pyrqlite
-from pyrqlite._cli import backup, changes, cluster, load, nodes, run, track, verify
+from pyrqlite._cli import backup, changes, check, cluster, load, nodes, run, track, verify
 
-_MODULES = (run, cluster, nodes, verify, load, backup, track, changes)
+_MODULES = (run, cluster, nodes, check, verify, load, backup, track, changes)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

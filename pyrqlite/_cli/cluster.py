@@ -54,6 +54,8 @@ def _cluster(options: argparse.Namespace) -> int:
     atexit.register(cluster.stop)
     with contextlib.suppress(KeyboardInterrupt), cluster:
         print(f"Connect to {cluster.url}", flush=True)
+        if not options.dir:
+            print("The data is temporary: it is removed at the end. To keep it, use --dir.")
         while True:
             leader = cluster.leader
             for node in cluster.nodes:

@@ -2,6 +2,7 @@
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite.admin._admin import Admin
+from pyrqlite.admin._diagnosis import Diagnosis, Finding, check
 from pyrqlite.admin._verify import Report, verify
 from pyrqlite.admin._verify.report import ComparedNode, ComparedRow, TableReport
 
@@ -9,9 +10,12 @@ __all__ = [
     "Admin",
     "ComparedNode",
     "ComparedRow",
+    "Diagnosis",
+    "Finding",
     "NodeInfo",
     "Readiness",
     "Report",
     "TableReport",
+    "check",
     "verify",
 ]

@@ -96,6 +96,13 @@ def test_nodes_find_each_other(
         wait_until(all_reachable, what="three nodes", seconds=60)
 
 
+def test_guides_turn_automatic_maintenance_off() -> None:
+    for page in ("one-node", "three-nodes", "docker-compose", "kubernetes", "read-near-the-user"):
+        text = "".join(step.text for step in steps(GUIDES / f"{page}.md"))
+        assert "-auto-optimize-int=0" in text, page
+        assert "-auto-vacuum-int" not in text, page
+
+
 def test_kubernetes(rqlited_binary: Path) -> None:
     [text] = files("kubernetes.md", "yaml")
     kinds = {document["kind"]: document for document in yaml.safe_load_all(text)}

@@ -97,6 +97,7 @@ def test_command_cleans_up_if_its_terminal_is_closed(tmp_path: Path) -> None:
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(b"Connect to")
+        assert b"temporary" in process.stdout.readline()
         process.send_signal(signal.SIGHUP)
         process.wait(30)
     with pytest.raises(ProcessLookupError):

@@ -137,7 +137,7 @@ class NodeOptions:
 
     def flags(self, binary: Path, directory: Path) -> list[str]:
         """The command-line flags; the authentication file is written into the directory."""
-        flags = []
+        flags = ["-auto-optimize-int=0"]
         heartbeat = "-raft-heartbeat-timeout" if version_of(binary) >= (10,) else "-raft-timeout"
         for flag in (heartbeat, "-raft-election-timeout", "-raft-leader-lease-timeout"):
             flags += [flag, self.raft_timeout]

@@ -1,0 +1,324 @@
+"""What the nodes of a cluster say of themselves.
+
+Each request goes to one address, without failover, and all of a round go at once. So the time of a survey does not
+depend on how many nodes are silent. Nothing here enters the Raft log.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from pyrqlite._cluster.discovery import LEADER_READ, MOST_KNOWN
+from pyrqlite._cluster.node_info import NodeInfo, document, listed_nodes
+from pyrqlite._protocol.endpoints import QUERY, Endpoint, parameters_of
+from pyrqlite._protocol.errors import http_error
+from pyrqlite._protocol.messages import Item, Result, dumps, parse_answer
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import Changes
+from pyrqlite._transport.io import (
+    Flow,
+    Parameters,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    SendAll,
+    SendResult,
+)
+from pyrqlite.admin._verify.tables import SCHEMA
+from pyrqlite.connection import Connection
+from pyrqlite.errors import DatabaseError, InternalError
+from pyrqlite.node import Node
+from pyrqlite.options import duration
+
+OWN_DATA = QUERY._replace(level="none")
+_FACTS = "SELECT (julianday('now') - 2440587.5) * 86400, foreign_keys FROM pragma_foreign_keys"
+_DEFINITIONS = f"SELECT name, sql FROM {SCHEMA.source}"
+# A response, or why there is none.
+Reply = Response | str
+
+
+@dataclass
+class Examined:
+    """A node that answers at an address. What it has not told is empty, or None."""
+
+    address: Node
+    version: str = ""
+    # The part `store` of its status.
+    store: dict[str, Any] = field(default_factory=dict)
+    # The permissions that it has refused.
+    denied: set[str] = field(default_factory=set)
+    # Its command line. That may have secrets.
+    arguments: list[str] | None = field(default=None, repr=False)
+    # How many seconds its clock is at least ahead of the client's; negative if it is behind.
+    clock_offset: float = 0.0
+    foreign_keys: bool | None = None
+    definitions: frozenset[tuple[str, str]] | None = None
+    # Why it is not ready, or does not answer a query.
+    trouble: str | None = None
+    # Whether a leader answers through it.
+    finds_leader: bool = False
+    # How many entries it lacks, of those that the leader had when the survey began; and whether it applies any.
+    lag: int = 0
+    is_moving: bool = False
+
+    @property
+    def name(self) -> str:
+        """Its id; its address if it has not told that."""
+        return str(self.store.get("node_id") or self.address)
+
+    @property
+    def leads(self) -> bool:
+        """Whether it says that it is the leader."""
+        return bool(part(self.store, "raft.state") == "Leader")
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """The last entry that Raft has passed on, and the last write that SQLite has finished."""
+        return part(self.store, "raft.applied_index") or 0, self.store.get("fsm_index") or 0
+
+
+@dataclass
+class Survey:
+    """All that was learned about a cluster. `wait` is in seconds."""
+
+    connection: Connection
+    wait: float
+    # The nodes as the cluster lists them; none if it does not.
+    members: list[NodeInfo] = field(default_factory=list)
+    examined: list[Examined] = field(default_factory=list)
+    # The addresses of the user that do not answer as rqlite does, with the reason.
+    silent: dict[Node, str] = field(default_factory=dict)
+    # Those that lead to a node outside of the cluster.
+    strangers: list[Node] = field(default_factory=list)
+    schema: Schema | None = None
+
+    @property
+    def leader(self) -> Examined | None:
+        """The leader, if it was examined."""
+        leaders = (node for node in self.examined if node.leads)
+        return max(leaders, key=lambda node: part(node.store, "raft.term") or 0, default=None)
+
+    @property
+    def gateway(self) -> Examined | None:
+        """The leader, or else a node that passes requests on to it."""
+        return self.leader or next((node for node in self.examined if node.finds_leader), None)
+
+    @property
+    def takes_writes(self) -> bool:
+        """Whether this user can write now, and would not end a transaction of another client."""
+        is_open = any(map(has_open_transaction, self.examined))
+        return bool(self.gateway and not self.gateway.denied & {"query", "execute"} and not is_open)
+
+    def ask(self, asked: Sequence[tuple[Node, Request]]) -> list[Reply]:
+        """Send all requests at once, and return their replies after at most `wait` seconds."""
+        return self.connection.run(_ask(asked, self.wait)) if asked else []
+
+
+def _ask(asked: Sequence[tuple[Node, Request]], wait: float) -> Flow[list[Reply]]:
+    # A copy of the node for each request tells their results apart.
+    sends = [Send(Node(*node), request._replace(timeout=wait)) for node, request in asked]
+    results: list[SendResult] = yield SendAll(sends, wait, lambda _: False)
+    found = {id(result.node): result.outcome for result in results}
+    outcomes = (found.get(id(send.node), f"no answer within {wait:g} s") for send in sends)
+    return [each if isinstance(each, Response) else str(each) for each in outcomes]
+
+
+def part(tree: Any, path: str) -> Any:
+    """Return the part of a status at a dotted path; None if there is none."""
+    for key in path.split("."):
+        tree = tree.get(key) if isinstance(tree, dict) else None
+    return tree
+
+
+def has_open_transaction(node: Examined) -> bool:
+    """Return whether a request has left a transaction open on the node's connection for writes."""
+    return part(node.store, "sqlite3.transaction.rw") is True
+
+
+def sql_request(endpoint: Endpoint, items: Sequence[Item]) -> Request:
+    """Return the request for these statements. A follower passes it on, if it needs the leader."""
+    kind = RequestKind.REPEATABLE_WRITE
+    return Request("POST", endpoint.path, dumps(items), kind, None, parameters_of(endpoint))
+
+
+def reason_of(reply: Reply) -> str:
+    """Return why a reply is not the one that was wanted."""
+    if isinstance(reply, str):
+        return reply
+    said = " ".join(reply.body[:120].decode(errors="replace").split())
+    if reply.status == 200:
+        return f"it answers {said!r}"
+    return str(http_error(reply.status, said, "it"))
+
+
+def _get(path: str, parameters: Parameters) -> Request:
+    return Request("GET", path, None, RequestKind.ADMIN, None, parameters)
+
+
+_STATUS = _get("/status", {"key": "store"})
+
+
+def take_survey(connection: Connection, wait: float) -> Survey:
+    """Ask all nodes. Each of a few rounds takes at most `wait` seconds."""
+    survey = Survey(connection, wait)
+    _find_nodes(survey)
+    _examine(survey)
+    _let_catch_up(survey)
+    _read_schema(survey)
+    return survey
+
+
+def _find_nodes(survey: Survey) -> None:
+    """Learn the members from the user's addresses, and find an address for each of them."""
+    seeds = survey.connection.options.nodes()
+    listing = _get("/nodes", {"ver": "2", "nonvoters": True, "timeout": duration(survey.wait / 2)})
+    replies = survey.ask([(seed, request) for seed in seeds for request in (_STATUS, listing)])
+    named: list[Examined] = []
+    lists: list[tuple[bool, list[NodeInfo]]] = []
+    for seed, status, listed in zip(seeds, replies[::2], replies[1::2], strict=True):
+        node = _node_in(seed, status)
+        if node is None:
+            survey.silent[seed] = reason_of(status)
+            continue
+        named.append(node)
+        if isinstance(listed, Response) and listed.status == 200:
+            with suppress(InternalError):  # the rules report that there is no list
+                lists.append((node.leads, listed_nodes(listed)))
+    survey.members = max(lists, key=lambda each: (len(each[1]), each[0]), default=(False, []))[1]
+    if not survey.members:
+        survey.examined = named
+        return
+    others = [address for address in _advertised(survey) if address not in seeds]
+    found = map(_node_in, others, survey.ask([(address, _STATUS) for address in others]))
+    members = {(member.id, member.address) for member in survey.members}
+    by_name: dict[str, Examined] = {}
+    # An advertised address comes last, and wins: that of the user may be a load balancer's.
+    for node in (*named, *filter(None, found)):
+        if (node.name, node.store.get("addr")) in members or node.store.get("open") is False:
+            by_name[node.name] = node
+        elif node.store and node.address in seeds:
+            survey.strangers.append(node.address)
+    survey.examined = sorted(by_name.values(), key=lambda node: node.name) or named
+
+
+def _advertised(survey: Survey) -> list[Node]:
+    """Return the addresses of the members to which the driver may send the credentials."""
+    cluster = survey.connection.session.cluster
+    found = []
+    for member in survey.members[:MOST_KNOWN] if cluster.discovery else ():
+        with suppress(ValueError):  # the rules report that this node was not examined
+            found.append(cluster.node_at(member.api_address) if member.api_address else None)
+    return [*dict.fromkeys(filter(None, found))]
+
+
+def _node_in(address: Node, status: Reply) -> Examined | None:
+    """Return the node that has given this reply; None if it is not rqlite's."""
+    if isinstance(status, str):
+        return None
+    node = Examined(address, status.headers.get("x-rqlite-version", "") or "")
+    if status.status == 401:
+        node.denied.add("status")
+    elif isinstance(store := _document(status), dict):
+        node.store = store
+    elif status.status not in (403, 404):  # a proxy may pass only statements on
+        return None
+    return node
+
+
+def _document(reply: Reply) -> Any:
+    if isinstance(reply, Response) and reply.status == 200:
+        with suppress(InternalError):
+            return document(reply)
+    return None
+
+
+def _results(reply: Reply) -> list[Result] | None:
+    """Return the results of queries; None unless all have succeeded."""
+    if isinstance(reply, Response) and reply.status == 200:
+        with suppress(DatabaseError):
+            return [result.check() for result in parse_answer(reply.body).results] or None
+    return None
+
+
+def _examine(survey: Survey) -> None:
+    """Ask each node for its flags, its clock and its definitions, and what the user may do there."""
+    requests = {
+        "query": sql_request(OWN_DATA, [_FACTS, _DEFINITIONS]),
+        "execute": _get("/db/execute", {}),  # a node looks at the user before the method
+        "ready": _get("/readyz", {"sync": True, "timeout": duration(survey.wait / 2)}),
+        "status": _get("/debug/vars", {"key": "cmdline"}),
+        "leader": LEADER_READ,
+    }
+    clock = survey.connection.options.clock or time.time
+    began = clock()
+    replies = iter(
+        survey.ask([(node.address, each) for node in survey.examined for each in requests.values()])
+    )
+    ended = clock()
+    for node in survey.examined:
+        got = {name: next(replies) for name in requests}
+        codes = {name: each.status for name, each in got.items() if isinstance(each, Response)}
+        node.denied |= {name for name in codes if codes[name] == 401} - {"leader"}
+        node.finds_leader = codes.get("leader") == 301 or bool(_results(got["leader"]))
+        node.arguments = part(_document(got["status"]), "cmdline")
+        if results := _results(got["query"]):
+            [[now, foreign_keys]] = results[0].values
+            node.clock_offset = now - min(max(now, began), ended)
+            flag = part(node.store, "db_conf.fk_constraints")
+            node.foreign_keys = bool(foreign_keys if flag is None else flag)
+            node.definitions = _definitions_in(results)
+        elif "query" not in node.denied:
+            node.trouble = reason_of(got["query"])
+        if isinstance(ready := got["ready"], Response) and ready.status == 503:
+            node.trouble = ready.body.decode(errors="replace").rpartition("[+]")[2][:120]
+
+
+def _definitions_in(results: Sequence[Result]) -> frozenset[tuple[str, str]]:
+    return frozenset((name, sql) for name, sql in results[-1].values)
+
+
+def _let_catch_up(survey: Survey) -> None:
+    """Ask again while a node is behind or has other definitions: it may only be a moment late."""
+    leader, nodes = survey.leader, [node for node in survey.examined if node.store]
+    goal = leader.position if leader else (0, 0)
+    requests = (_STATUS, sql_request(OWN_DATA, [_DEFINITIONS]))
+    deadline, pause = time.monotonic() + survey.wait, 0.02
+    while True:
+        for node in nodes:
+            node.lag = max(0, goal[0] - node.position[0], goal[1] - node.position[1])
+        is_settled = not any(node.lag for node in nodes) and len(distinct_definitions(nodes)) < 2
+        left = deadline - time.monotonic()
+        if is_settled or left <= 0:
+            return
+        time.sleep(min(pause, left))
+        pause *= 2
+        replies = survey.ask([(node.address, each) for node in nodes for each in requests])
+        for node, status, query in zip(nodes, replies[::2], replies[1::2], strict=True):
+            before, again = node.position, _node_in(node.address, status)
+            if again is not None and again.name == node.name:
+                node.store = again.store
+                node.is_moving |= node.position > before
+                if results := _results(query):
+                    node.definitions = _definitions_in(results)
+
+
+def distinct_definitions(nodes: Iterable[Examined]) -> set[frozenset[tuple[str, str]]]:
+    """Return the schemas of the nodes that are not behind."""
+    return {node.definitions for node in nodes if node.definitions is not None and not node.lag}
+
+
+def _read_schema(survey: Survey) -> None:
+    """Read the schema as the driver does, but renew no trigger."""
+    readable = [node for node in survey.examined if node.definitions]
+    if readable:
+        node, changes = min(readable, key=lambda node: node.lag), Changes(None)
+        [reply] = survey.ask([(node.address, sql_request(OWN_DATA, [changes.item]))])
+        if results := _results(reply):
+            survey.schema = changes.schema(results[0].values[0])
+        else:
+            node.trouble = reason_of(reply)

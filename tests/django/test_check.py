@@ -1,0 +1,44 @@
+"""`check --database` shows the findings of `pyrqlite check` as warnings, and writes nothing."""
+
+from __future__ import annotations
+
+from io import StringIO
+from typing import Any
+
+from django.core import checks
+from django.core.management import call_command
+
+from tests.django.conftest import use
+from tests.integration.check.staged import post
+from tests.support.rqlited import free_port
+
+
+def warnings() -> list[str]:
+    found = checks.run_checks(databases=["default"], tags=[checks.Tags.database])
+    assert all(each.level == checks.WARNING and each.hint for each in found)
+    return [str(each.id) for each in found]
+
+
+def test_errors_are_warnings_and_migrate_runs(shop: Any, url: str) -> None:
+    def write() -> Any:
+        trigger = "CREATE TRIGGER IF NOT EXISTS stamp AFTER INSERT ON t BEGIN UPDATE t SET a = time(); END"
+        sent = ["CREATE TABLE IF NOT EXISTS t (a)", trigger]
+        return post(url, "/db/execute?raft_index&noparse", sent)["raft_index"]
+
+    before = write()
+    assert warnings() == ["rqlite.trigger", "rqlite.voters"]
+    assert write() == before + 1
+    shown = StringIO()
+    call_command("migrate", "sessions", skip_checks=False, stdout=StringIO(), stderr=shown)
+    assert "(rqlite.trigger)" in shown.getvalue()
+    assert "django_session" in shop.introspection.table_names()
+
+
+def test_cluster_that_is_down(shop: Any) -> None:
+    use("default", f"http://127.0.0.1:{free_port()}")
+    assert warnings() == ["rqlite.address"]
+
+
+def test_server_in_the_process_has_no_warning(shop: Any) -> None:
+    use("default", ":memory:")
+    assert warnings() == []

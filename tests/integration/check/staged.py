@@ -1,0 +1,99 @@
+"""Embedded servers that pose as the nodes of one cluster. Each has its own data; the first says that it leads."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+
+from pyrqlite.admin import Diagnosis, check
+from rqlite_embedded import EmbeddedServer, Options, status
+from rqlite_embedded.exchange import JSON, Outcome, Request, Response
+from rqlite_embedded.service import Service
+from tests.support.plain_http import send_once
+
+
+@dataclass
+class StagedNode:
+    server: EmbeddedServer
+    # What it says in the list of nodes, and in its status, in place of the usual.
+    listed: dict[str, Any] = field(default_factory=dict)
+    edit_store: Callable[[dict[str, Any]], object] = lambda _: None
+    arguments: list[str] = field(default_factory=lambda: ["rqlited", "-auto-optimize-int=0"])
+    redirects: bool = True
+
+
+class Stage:
+    """Set it up with `add`; the servers behave as a cluster only during `check`."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self.nodes: list[StagedNode] = []
+        self.has_leader = True
+        self._stack = stack
+
+    def add(self, **options: Any) -> StagedNode:
+        name = str(len(self.nodes) + 1)
+        server = EmbeddedServer(None, Options(node_id=name, raft_addr=f"n{name}:4002", **options))
+        self.nodes.append(StagedNode(self._stack.enter_context(server)))
+        return self.nodes[-1]
+
+    def check(self, **options: Any) -> Diagnosis:
+        respond = Service.respond
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(
+                Service,
+                "respond",
+                lambda service, request: (
+                    self._answer(service, request) or respond(service, request)
+                ),
+            )
+            return check(self.nodes[0].server.url, **options)
+
+    def _answer(self, service: Service, request: Request) -> Outcome | None:
+        node = self.nodes[int(service.node.node_id) - 1]
+        leads = self.has_leader and node is self.nodes[0]
+        if request.path == "/nodes":
+            return _json({"nodes": [*map(self._listed, self.nodes)]})
+        if request.path == "/debug/vars":
+            return _json({"cmdline": node.arguments})
+        if request.path == "/status":
+            store = status.report(service)["store"]
+            store["raft"] = {"state": "Leader" if leads else "Follower", "applied_index": 100}
+            store["fsm_index"] = 100
+            node.edit_store(store)
+            return _json(store)
+        if "redirect" in request.params and not self.has_leader:
+            return Response(503, JSON, b"leader not found")
+        if "redirect" in request.params and not leads and node.redirects:
+            return Response(301, JSON, b"", {"Location": self.nodes[0].server.url})
+        return None
+
+    def _listed(self, node: StagedNode) -> dict[str, Any]:
+        options = node.server.options
+        return {
+            "id": options.node_id,
+            "addr": options.raft_addr,
+            "api_addr": node.server.url,
+            "reachable": True,
+            "leader": self.has_leader and node is self.nodes[0],
+            **node.listed,
+        }
+
+
+def _json(document: object) -> Response:
+    return Response(200, JSON, json.dumps(document).encode())
+
+
+def kinds(diagnosis: Diagnosis) -> dict[str, bool]:
+    """Return for each kind of finding whether it is an error."""
+    return {finding.kind: finding.is_error for finding in diagnosis.findings}
+
+
+def post(url: str, target: str, statements: list[str]) -> Any:
+    """Send statements without the driver, and return the answer."""
+    body = json.dumps(statements).encode()
+    return send_once(url, "POST", target, body, {"Content-Type": "application/json"}).json
