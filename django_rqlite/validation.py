@@ -39,7 +39,8 @@ class DatabaseValidation(BaseDatabaseValidation):
                 checks.Warning(
                     f"The server of the database {alias!r} does not enforce foreign keys.",
                     hint="Start every rqlited with the flag -fk. Django checks foreign keys itself only in "
-                    "loaddata, in tests and after migrations. DB_CASCADE, DB_SET_NULL and DB_SET_DEFAULT need the flag.",
+                    "loaddata, in tests and after migrations. DB_CASCADE, DB_SET_NULL and DB_SET_DEFAULT "
+                    "need the flag.",
                     id="rqlite.W001",
                 )
             )

@@ -25,7 +25,7 @@ _NO_TIME = re.compile(r"([0.]+[a-zµ]*)+")
 def summary_of(survey: Survey) -> str:
     """Return one line that says what was examined."""
     if not survey.examined:
-        return "No node answers."
+        return "No node could be examined."
     if survey.connection.options.is_embedded:
         return "The embedded server, in this process."
     versions = " and ".join(sorted({*_versions(survey).values()})) or "of an unknown version"
@@ -85,13 +85,22 @@ def _availability(survey: Survey) -> Iterator[Finding]:
             f"No node answers at {some(reasons)}.",
             "Start rqlited there, or correct the URL.",
         )
+    if survey.blocked:
+        yield Finding(
+            "blocked",
+            f"No status within {survey.wait:g} s from {some(map(str, survey.blocked))}, although rqlited runs. "
+            "It is busy with a write, or stuck in one.",
+            "Check again. If it stays so, read the node's log, and look at its disk and CPU.",
+        )
     if survey.strangers:
         yield Finding(
             "stranger",
             f"The URL names a node outside of this cluster: {some(map(str, survey.strangers))}.",
             "It was removed, or has never joined, and has other data. Take it out of the URL.",
         )
+    blocked = {*map(str, survey.blocked)}
     seen = {node.name for node in survey.examined}
+    seen |= {member.id for member in survey.members if member.api_address in blocked}
     if unseen := [each.id for each in survey.members if each.reachable and each.id not in seen]:
         yield Finding(
             "unexamined",
@@ -148,7 +157,8 @@ def _progress(survey: Survey) -> Iterator[Finding]:
             "stuck",
             f"Behind the leader's log, and no entry applied in {survey.wait:g} s: {behind(stuck)}. "
             "Reads at the level none get old rows there.",
-            "Read the node's log. If it cannot take the leader's snapshot, give both the same version of rqlite.",
+            "Check again, and read the node's log. If it cannot take the leader's snapshot, "
+            "give both the same version of rqlite.",
         )
     if slow := [node for node in late if node.is_moving]:
         yield Finding(

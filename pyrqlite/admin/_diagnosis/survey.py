@@ -93,7 +93,9 @@ class Survey:
     examined: list[Examined] = field(default_factory=list)
     # The addresses of the user that do not answer as rqlite does, with the reason.
     silent: dict[Node, str] = field(default_factory=dict)
-    # Those that lead to a node outside of the cluster.
+    # The addresses of nodes that run, but do not finish a write.
+    blocked: list[Node] = field(default_factory=list)
+    # Those of the user that lead to a node outside of the cluster.
     strangers: list[Node] = field(default_factory=list)
     schema: Schema | None = None
 
@@ -111,12 +113,20 @@ class Survey:
     @property
     def takes_writes(self) -> bool:
         """Whether this user can write now, and would not end a transaction of another client."""
-        is_open = any(map(has_open_transaction, self.examined))
-        return bool(self.gateway and not self.gateway.denied & {"query", "execute"} and not is_open)
+        if self.gateway is None or any(map(has_open_transaction, self.examined)):
+            return False
+        return not self.gateway.denied & {"query", "execute"}
 
     def ask(self, asked: Sequence[tuple[Node, Request]]) -> list[Reply]:
         """Send all requests at once, and return their replies after at most `wait` seconds."""
         return self.connection.run(_ask(asked, self.wait)) if asked else []
+
+    def ask_each(
+        self, addresses: Sequence[Node], requests: Sequence[Request]
+    ) -> list[tuple[Node, list[Reply]]]:
+        """Do the same with each request for each address, and return the addresses with their replies."""
+        replies = iter(self.ask([(address, each) for address in addresses for each in requests]))
+        return [(address, [next(replies) for _ in requests]) for address in addresses]
 
 
 def _ask(asked: Sequence[tuple[Node, Request]], wait: float) -> Flow[list[Reply]]:
@@ -161,6 +171,8 @@ def _get(path: str, parameters: Parameters) -> Request:
 
 
 _STATUS = _get("/status", {"key": "store"})
+# A node answers it at once: with 401 if the user may not write, else with 405.
+_PING = _get("/db/execute", {})
 
 
 def take_survey(connection: Connection, wait: float) -> Survey:
@@ -177,24 +189,29 @@ def _find_nodes(survey: Survey) -> None:
     """Learn the members from the user's addresses, and find an address for each of them."""
     seeds = survey.connection.options.nodes()
     listing = _get("/nodes", {"ver": "2", "nonvoters": True, "timeout": duration(survey.wait / 2)})
-    replies = survey.ask([(seed, request) for seed in seeds for request in (_STATUS, listing)])
     named: list[Examined] = []
     lists: list[tuple[bool, list[NodeInfo]]] = []
-    for seed, status, listed in zip(seeds, replies[::2], replies[1::2], strict=True):
+    for seed, (status, ping, listed) in survey.ask_each(seeds, [_STATUS, _PING, listing]):
         node = _node_in(seed, status)
-        if node is None:
+        if node is not None:
+            named.append(node)
+        elif _is_blocked(status, ping):
+            survey.blocked.append(seed)
+        else:
             survey.silent[seed] = reason_of(status)
-            continue
-        named.append(node)
         if isinstance(listed, Response) and listed.status == 200:
             with suppress(InternalError):  # the rules report that there is no list
-                lists.append((node.leads, listed_nodes(listed)))
+                lists.append((bool(node and node.leads), listed_nodes(listed)))
     survey.members = max(lists, key=lambda each: (len(each[1]), each[0]), default=(False, []))[1]
     if not survey.members:
         survey.examined = named
         return
     others = [address for address in _advertised(survey) if address not in seeds]
-    found = map(_node_in, others, survey.ask([(address, _STATUS) for address in others]))
+    found = []
+    for address, (status, ping) in survey.ask_each(others, [_STATUS, _PING]):
+        found.append(_node_in(address, status))
+        if _is_blocked(status, ping):
+            survey.blocked.append(address)
     members = {(member.id, member.address) for member in survey.members}
     by_name: dict[str, Examined] = {}
     # An advertised address comes last, and wins: that of the user may be a load balancer's.
@@ -204,6 +221,11 @@ def _find_nodes(survey: Survey) -> None:
         elif node.store and node.address in seeds:
             survey.strangers.append(node.address)
     survey.examined = sorted(by_name.values(), key=lambda node: node.name) or named
+
+
+def _is_blocked(status: Reply, ping: Reply) -> bool:
+    """Return whether a node answers, but not with its status: that waits for the write which SQLite runs."""
+    return isinstance(status, str) and isinstance(ping, Response) and ping.status in (401, 405)
 
 
 def _advertised(survey: Survey) -> list[Node]:
@@ -249,19 +271,17 @@ def _examine(survey: Survey) -> None:
     """Ask each node for its flags, its clock and its definitions, and what the user may do there."""
     requests = {
         "query": sql_request(OWN_DATA, [_FACTS, _DEFINITIONS]),
-        "execute": _get("/db/execute", {}),  # a node looks at the user before the method
+        "execute": _PING,
         "ready": _get("/readyz", {"sync": True, "timeout": duration(survey.wait / 2)}),
         "status": _get("/debug/vars", {"key": "cmdline"}),
         "leader": LEADER_READ,
     }
     clock = survey.connection.options.clock or time.time
     began = clock()
-    replies = iter(
-        survey.ask([(node.address, each) for node in survey.examined for each in requests.values()])
-    )
+    asked = survey.ask_each([node.address for node in survey.examined], [*requests.values()])
     ended = clock()
-    for node in survey.examined:
-        got = {name: next(replies) for name in requests}
+    for node, (_, replies) in zip(survey.examined, asked, strict=True):
+        got = dict(zip(requests, replies, strict=True))
         codes = {name: each.status for name, each in got.items() if isinstance(each, Response)}
         node.denied |= {name for name in codes if codes[name] == 401} - {"leader"}
         node.finds_leader = codes.get("leader") == 301 or bool(_results(got["leader"]))
@@ -297,8 +317,8 @@ def _let_catch_up(survey: Survey) -> None:
             return
         time.sleep(min(pause, left))
         pause *= 2
-        replies = survey.ask([(node.address, each) for node in nodes for each in requests])
-        for node, status, query in zip(nodes, replies[::2], replies[1::2], strict=True):
+        asked = survey.ask_each([node.address for node in nodes], requests)
+        for node, (_, (status, query)) in zip(nodes, asked, strict=True):
             before, again = node.position, _node_in(node.address, status)
             if again is not None and again.name == node.name:
                 node.store = again.store

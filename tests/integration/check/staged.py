@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -25,6 +26,8 @@ class StagedNode:
     edit_store: Callable[[dict[str, Any]], object] = lambda _: None
     arguments: list[str] = field(default_factory=lambda: ["rqlited", "-auto-optimize-int=0"])
     redirects: bool = True
+    # It tells its status only when the check has ended.
+    is_blocked: bool = False
 
 
 class Stage:
@@ -34,6 +37,7 @@ class Stage:
         self.nodes: list[StagedNode] = []
         self.has_leader = True
         self._stack = stack
+        self._has_ended = threading.Event()
 
     def add(self, **options: Any) -> StagedNode:
         name = str(len(self.nodes) + 1)
@@ -51,7 +55,10 @@ class Stage:
                     self._answer(service, request) or respond(service, request)
                 ),
             )
-            return check(self.nodes[0].server.url, **options)
+            try:
+                return check(self.nodes[0].server.url, **options)
+            finally:
+                self._has_ended.set()
 
     def _answer(self, service: Service, request: Request) -> Outcome | None:
         node = self.nodes[int(service.node.node_id) - 1]
@@ -60,6 +67,8 @@ class Stage:
             return _json({"nodes": [*map(self._listed, self.nodes)]})
         if request.path == "/debug/vars":
             return _json({"cmdline": node.arguments})
+        if request.path == "/status" and node.is_blocked:
+            return lambda: _json(self._has_ended.wait())
         if request.path == "/status":
             store = status.report(service)["store"]
             store["raft"] = {"state": "Leader" if leads else "Follower", "applied_index": 100}

@@ -83,6 +83,11 @@ def test_nodes_that_are_behind(three: Stage) -> None:
     assert "node 3 by 93" in stuck.problem
 
 
+def test_node_that_is_stuck_in_a_write(three: Stage) -> None:
+    three.nodes[2].is_blocked = True
+    assert kinds(three.check(wait=SHORT, trials=False)) == {"blocked": True}
+
+
 def test_node_that_catches_up_is_well(three: Stage) -> None:
     applied = itertools.count(98)
     three.nodes[1].edit_store = lambda store: store.update(fsm_index=next(applied))
