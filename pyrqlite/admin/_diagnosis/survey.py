@@ -203,7 +203,7 @@ def _find_nodes(survey: Survey) -> None:
             with suppress(InternalError):  # the rules report that there is no list
                 lists.append((bool(node and node.leads), listed_nodes(listed)))
     survey.members = max(lists, key=lambda each: (len(each[1]), each[0]), default=(False, []))[1]
-    if not survey.members:
+    if not survey.members or len(survey.members) == len(named) == 1:
         survey.examined = named
         return
     others = [address for address in _advertised(survey) if address not in seeds]
@@ -212,6 +212,10 @@ def _find_nodes(survey: Survey) -> None:
         found.append(_node_in(address, status))
         if _is_blocked(status, ping):
             survey.blocked.append(address)
+    # Through a tunnel, the advertised addresses may be those of another cluster with the same ids.
+    folders = {node.name: node.store.get("dir") for node in named}
+    if any(folders.get(n.name) not in (None, n.store.get("dir")) for n in found if n and n.store):
+        found = []
     members = {(member.id, member.address) for member in survey.members}
     by_name: dict[str, Examined] = {}
     # An advertised address comes last, and wins: that of the user may be a load balancer's.

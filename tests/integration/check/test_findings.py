@@ -13,6 +13,7 @@ import pytest
 
 from pyrqlite._cli import main
 from pyrqlite.admin import check
+from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.check.staged import Stage, kinds, post
 from tests.support.rqlited import free_port
 
@@ -105,6 +106,13 @@ def test_nodes_that_differ(three: Stage) -> None:
     assert "no -fk on node 4" in found["foreign-keys"]
     assert "vec0.so on node 4" in found["extensions"]
     assert "node 4, in only_here" in found["schema"]
+
+
+def test_advertised_address_of_another_cluster(three: Stage) -> None:
+    with EmbeddedServer(None, Options(raft_addr="n1:4002")) as twin:
+        three.nodes[0].listed = {"api_addr": twin.url}
+        diagnosis = three.check(trials=False)
+    assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
 
 
 def test_behind_one_address(three: Stage) -> None:
