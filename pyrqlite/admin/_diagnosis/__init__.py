@@ -29,7 +29,7 @@ def check(
 
     - target: as in `pyrqlite.connect`, and so are the other `options`. With `discovery=False` only the nodes
       that the target names are examined.
-    - trials: try the behaviours of the server that the driver rests on. That adds about 15 entries to the Raft
+    - trials: try the behaviours of the server that the driver rests on. That adds about 20 entries to the Raft
       log. Without it, the check only reads.
     - wait: how many seconds a node gets to answer, and to catch up with the leader.
 
