@@ -10,7 +10,6 @@ from contextlib import nullcontext
 
 from pyrqlite._cli.arguments import Commands, add_url_command, confirm, connect
 from pyrqlite._cli.progress import step
-from pyrqlite.errors import ProgrammingError
 
 
 def add_commands(commands: Commands) -> None:
@@ -30,10 +29,17 @@ def add_commands(commands: Commands) -> None:
         "write a plain SQLite file, without the driver's tables and triggers",
     )
     export.add_argument("file", help="the file to write")
-    export.add_argument("--yes", action="store_true", help="replace the file if it exists")
+    for command in (backup, export):
+        command.add_argument("--yes", action="store_true", help="replace the file if it exists")
 
 
-def _backup(options: argparse.Namespace) -> None:
+def _may_write(options: argparse.Namespace) -> bool:
+    return not os.path.isfile(options.file) or confirm(options, f"This replaces {options.file}.")
+
+
+def _backup(options: argparse.Namespace) -> int:
+    if options.file != "-" and not _may_write(options):
+        return 1
     # A bar would draw over a pager, and fill the mail of cron.
     shown = step("Copying") if options.file != "-" and sys.stderr.isatty() else nullcontext()
     with connect(options.url) as connection, shown as progress:
@@ -46,6 +52,7 @@ def _backup(options: argparse.Namespace) -> None:
             progress=progress,
         )
     print(f"The backup is complete: {size:,} bytes.", file=sys.stderr)
+    return 0
 
 
 def _export(options: argparse.Namespace) -> int:
@@ -54,13 +61,7 @@ def _export(options: argparse.Namespace) -> int:
 
     if options.file == "-":
         options.parser.error("name a file")
-    # SQLite would apply the journal of the old file to the new one.
-    for suffix in ("-wal", "-journal"):
-        if os.path.exists(journal := os.path.realpath(options.file) + suffix):
-            raise ProgrammingError(
-                f"{journal} exists, so a program may be using this database: choose another name"
-            )
-    if os.path.exists(options.file) and not confirm(options, f"This replaces {options.file}."):
+    if not _may_write(options):
         return 1
     with (
         connect(options.url) as connection,

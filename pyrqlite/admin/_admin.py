@@ -145,6 +145,7 @@ class Admin:
         Args:
 
         - file: a path, or an open binary file. A file at this path is replaced only by a complete backup.
+          Its `-wal`, `-shm` and `-journal` are removed.
         - fmt: `binary` (a SQLite file), `delete` (a SQLite file that is not in WAL mode) or `sql`.
         - vacuum: leave out free pages; only for `binary`, and not in WAL mode.
         - compress: compress the backup with gzip.
@@ -155,7 +156,7 @@ class Admin:
         Raises:
 
         - OperationalError: the backup is not complete.
-        - ProgrammingError: one of `tables` does not exist.
+        - ProgrammingError: one of `tables` does not exist, or a program is using the old file.
         - NotSupportedError: SQL would not restore this database.
         """
         form = _backups.BackupFormat(fmt, vacuum, compress, tables)

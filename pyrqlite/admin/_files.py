@@ -14,7 +14,7 @@ import stat
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -397,7 +397,8 @@ def _check_sound(path: str, name: str) -> None:
 def open_target(file: File) -> Iterator[BinaryIO]:
     """Open a file to write to.
 
-    If it is given by name, it has a temporary name in the same folder until it is complete.
+    If it is given by name, it has a temporary name in the same folder until it is complete. It then replaces the
+    old file and its journals. Raises ProgrammingError if a program is using these.
     """
     if not isinstance(file, (str, os.PathLike)):
         _check_binary(file, "write")
@@ -417,11 +418,40 @@ def open_target(file: File) -> Iterator[BinaryIO]:
             yield opened
             opened.flush()
             os.fsync(opened.fileno())
+        _remove_journals(path)
         os.replace(part, path)
     except BaseException:
         os.unlink(part)
         raise
     _sync_folder(folder)
+
+
+def _remove_journals(path: str) -> None:
+    """Remove the journals of an old file: SQLite would apply them to the new one."""
+    journals = [path + suffix for suffix in ("-wal", "-shm", "-journal")]
+    if not any(map(os.path.exists, journals)):
+        return
+    if os.path.exists(path):
+        _recover(path)
+    for journal in journals:
+        with suppress(FileNotFoundError):
+            os.remove(journal)
+
+
+def _recover(path: str) -> None:
+    """Have SQLite apply the journals of a file that nobody uses. So it stays complete until it is replaced."""
+    import apsw
+
+    try:
+        with (
+            suppress(apsw.NotADBError, apsw.CorruptError),  # no program can use it
+            closing(apsw.Connection(path, apsw.SQLITE_OPEN_READWRITE)) as database,
+        ):
+            database.execute("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT").fetchall()
+    except apsw.Error as error:
+        raise ProgrammingError(
+            f"a program may be using {path} ({error}): close it, or choose another name. The file was not replaced"
+        ) from error
 
 
 def _sync_folder(folder: str) -> None:

@@ -66,7 +66,7 @@ def test_status(url: str, capsys: pytest.CaptureFixture[str]) -> None:
 def test_backup_and_load(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for form in ([], ["--vacuum", "--compress"], ["--format", "delete"]):
         file = str(tmp_path / "copy")
-        assert main(["backup", url, file, *form]) == 0
+        assert main(["backup", url, file, "--yes", *form]) == 0
         assert (
             capsys.readouterr().err
             == f"The backup is complete: {Path(file).stat().st_size:,} bytes.\n"
