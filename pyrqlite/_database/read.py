@@ -24,7 +24,7 @@ from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transport.io import Flow, RequestKind
-from pyrqlite.errors import DatabaseError, InternalError, ProgrammingError
+from pyrqlite.errors import DatabaseError, InternalError, NotSupportedError, ProgrammingError
 
 
 def read(
@@ -157,6 +157,14 @@ def _other_form(
     """Return the form that a query needs, and remember its width."""
     database.width(hash(query.statement.text)).columns = wrong.width
     return PackedRead(query, None, wrong.width, wrong.packing, long_reals=tried.long_reals)
+
+
+def writing_query_error() -> NotSupportedError:
+    """Return the error for a query that calls a function that writes."""
+    return NotSupportedError(
+        "this query calls a function that writes, and rqlite does not keep the writes of a query: nothing was "
+        "applied. Run it with executescript(), which commits first and shows no result"
+    )
 
 
 def last_write(session: Session) -> Flow[int]:

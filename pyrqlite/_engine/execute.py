@@ -18,7 +18,7 @@ from pyrqlite._database.prepare import (
     drop_returning,
     prepare,
 )
-from pyrqlite._database.read import read, read_plain
+from pyrqlite._database.read import read, read_plain, writing_query_error
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import KeysOffError, change_database, write
@@ -36,10 +36,12 @@ from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.syntax import begins_with_common_tables
+from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
+from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite._transaction.foreign_keys import needs_keys_off
 from pyrqlite._transaction.run import execute_in
 from pyrqlite._transaction.transaction import Transaction
@@ -243,6 +245,8 @@ def _by_kind(
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         return (yield from control(session, statement))
+    if statement.may_write and _calls_writing_function(statement):
+        raise writing_query_error()
     session.drop_refused()
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
         return (yield from answer_setting(session, statement, options))
@@ -264,6 +268,12 @@ def _by_kind(
         query = Query(statement, prepared.statement, prepared.values)
         return (yield from read(session, query, options))
     return (yield from _execute_other(session, prepared, options))
+
+
+def _calls_writing_function(query: Statement) -> bool:
+    """Return False if only something else has the name of such a function, as a common table may."""
+    calls = query.tree.walk(tree.Call)
+    return query.tree.has(tree.Unknown) or any(is_writing_function(call.function) for call in calls)
 
 
 def _is_in_sqlite_transaction(session: EngineSession) -> bool:

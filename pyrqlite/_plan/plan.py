@@ -12,6 +12,7 @@ from typing import Any, Self
 
 from pyrqlite._forks import cached_property
 from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
+from pyrqlite._plan.alike import FUNCTIONS
 from pyrqlite._plan.clauses import constant_rows
 from pyrqlite._plan.counts import Counts, appended_table, plan_counts
 from pyrqlite._plan.covers import NeedsServer
@@ -244,6 +245,13 @@ class ReadPlan(Plan):
     def seed(self) -> Seed | None:
         """What its rows can give to the sandbox."""
         return None if isinstance(self.sandbox, str) else plan_seed(self.statement, self.sandbox)
+
+    @cached_property
+    def has_unknown_calls(self) -> bool:
+        """Whether it may call a function that the driver does not know. Such a function may write."""
+        root = self.statement.tree
+        calls = root.walk(tree.Call)
+        return root.has(tree.Unknown) or any(call.function not in FUNCTIONS for call in calls)
 
     @cached_property
     def counts_objects(self) -> bool:

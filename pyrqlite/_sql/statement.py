@@ -19,6 +19,7 @@ from pyrqlite._sql.parameters import Placeholders, apply_templates, are_bound, b
 from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.tokens import Token, TokenKind, significant
 from pyrqlite._sql.tree import Node
+from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
 
@@ -69,10 +70,11 @@ class Statement:
     placeholders: Placeholders
     without_returning: str  # the text before the RETURNING of a write; else all of it
     locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
-    is_stateless: bool = False  # a query without that and without STATE_FUNCTIONS
+    is_stateless: bool = False  # a query without that, STATE_FUNCTIONS and `may_write`
     recurs: bool = False  # the text is likely to come back, so its plan is worth keeping
     is_dml: bool = False  # its kind is WRITE
     calls_state: bool = False  # it may call one of the STATE_FUNCTIONS
+    may_write: bool = False  # a query that may call a function that is known to write
 
     @cached_property
     def tree(self) -> Node:
@@ -188,6 +190,11 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
     lower = text.lower()  # quicker than the tokens of a long VALUES
     is_named = any(name in lower for name in STATE_FUNCTIONS)
     calls_state = is_named and not STATE_FUNCTIONS.isdisjoint(_called(tokens))
+    may_write = (
+        kind is StatementKind.READ
+        and "(" in text
+        and any(map(is_writing_function, _called(tokens)))
+    )
     parameter = TokenKind.PARAMETER  # looked up once, for a long VALUES
     placeholders = Placeholders(
         (token.start, token.text) for token in tokens if token.kind is parameter
@@ -200,10 +207,11 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
         placeholders,
         head,
         locks,
-        is_stateless=kind is StatementKind.READ and not (locks or calls_state),
+        is_stateless=kind is StatementKind.READ and not (locks or calls_state or may_write),
         recurs=recurs,
         is_dml=kind is StatementKind.WRITE,
         calls_state=calls_state,
+        may_write=may_write,
     )
 
 

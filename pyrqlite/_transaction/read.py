@@ -16,7 +16,14 @@ from pyrqlite._database import versions
 from pyrqlite._database.dry_run import DryRun
 from pyrqlite._database.local.read import refresh_local
 from pyrqlite._database.prepare import Prepared
-from pyrqlite._database.read import decode, read, read_plain, read_rows, send_read
+from pyrqlite._database.read import (
+    decode,
+    read,
+    read_plain,
+    read_rows,
+    send_read,
+    writing_query_error,
+)
 from pyrqlite._database.session import CallOptions, Outcome, Session
 from pyrqlite._database.snapshot import Snapshot
 from pyrqlite._plan.access import ONLY_SCHEMA, UNKNOWN, Access, access_of_key_check
@@ -49,6 +56,8 @@ from pyrqlite._transport.io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, OperationalError
 
 _AT_LEADER = RequestKind.READ
+# Each write changes its result.
+_WRITES_SO_FAR = "SELECT total_changes(), schema_version FROM pragma_schema_version"
 
 
 def read_in(
@@ -67,12 +76,27 @@ def validates_own_rows(log: Log) -> bool:
     return any(write.access.read_set for write in log.writes)
 
 
-def _after_writes(transaction: Transaction, items: Sequence[Item]) -> Flow[DryRun]:
+def _after_writes(
+    transaction: Transaction, items: Sequence[Item], *, may_write: bool = False
+) -> Flow[DryRun]:
     """Run a read after the writes. Its clock is the one before them: on a tracked table they move it."""
-    found = yield from transaction.run_after_writes(items)
+    if may_write:
+        found = yield from _unless_it_writes(transaction, items)
+    else:
+        found = yield from transaction.run_after_writes(items)
     if items[0] == versions.CLOCK:
         found.results[0].check().values[0][0] = found.time
     return found
+
+
+def _unless_it_writes(transaction: Transaction, items: Sequence[Item]) -> Flow[DryRun]:
+    """Raise NotSupportedError if a read writes. A dry run allows that, but the commit would not repeat it."""
+    found = yield from transaction.run_after_writes([_WRITES_SO_FAR, *items, _WRITES_SO_FAR])
+    before, *results = found.results
+    before.check()
+    if len(results) > len(items) and results.pop().check().values != before.values:
+        raise writing_query_error()
+    return found._replace(results=results)
 
 
 class _Read:
@@ -194,7 +218,9 @@ class _Read:
 
     def _in_dry_run(self, options: CallOptions) -> Flow[Outcome]:
         snapshot = Snapshot(self._lead[: self._row] if self._is_logged else ())
-        run, spools = partial(_after_writes, self._transaction), options.batch_rows > 0
+        plan, spools = self._prepared.completed, options.batch_rows > 0
+        assert type(plan) is ReadPlan
+        run = partial(_after_writes, self._transaction, may_write=plan.has_unknown_calls)
         try:
             outcome = yield from read_rows(self._session, self._query, run, snapshot, spools=spools)
         except DatabaseError as error:

@@ -1,0 +1,36 @@
+"""The functions of SpatiaLite that write to the database.
+
+A node runs a query without the right to write. Other functions then fail, but these return 0, or -1, or NULL.
+SQLite does not tell which functions write, so the driver has to know their names.
+"""
+
+from __future__ import annotations
+
+import re
+
+_WRITES = re.compile(
+    r"""
+      (add|discard|recover)(fdo|temporary)?geometrycolumn
+    | (create|disable|recover)(temporary)?spatialindex
+    | init(fdo)?(spatial|advanced)metadata(full)? | insertepsgsrid | auto(fdo|gpkg)(start|stop)
+    | create(clonedtable|mbrcache|network|routing|routingnodes|topology)
+    | create(isometadata|metacatalog|missingsystem|rastercoverages|styling|topo|vectorcoverages)tables?
+    | (rebuild|upgrade)geometrytriggers | recreate(rastercoverages|styling|topo|vectorcoverages)triggers
+    | drop(geotable|network|table|topology|virtualgeometry) | rename(column|table) | clonetable
+    | (invalidate|update)(layer|metacatalog)statistics | elementarygeometries | removeduplicaterows
+    | (register|unregister|rename)datalicense | setdatalicenseurl | register(isometadata|virtualgeometry)
+    | gpkg(add|create|insert)\w+
+    | (se|rl2|wms)_(autoregister|register|unregister|reload|set|update|create|default)\w+
+    | stored(proc|var)_(createtables|delete|register|update\w+)
+    | topo(geo|net)_(?!get|snap)\w+
+    | st_(add|change|mod|move|new|rem)(iso|geo|log)?(edge|link|node|netnode)\w*
+    | st_(createtopogeo|cutter|inittopo(geo|net)|loginetfromtgeo|spatnetfrom(geom|tgeo))
+    | st_valid(atetopogeo|logicalnet|spatialnet)
+    """,
+    re.VERBOSE,
+)
+
+
+def is_writing_function(name: str) -> bool:
+    """Return whether the function of this name, in lower case, is known to write."""
+    return _WRITES.fullmatch(name) is not None
