@@ -5,6 +5,7 @@ The methods that talk to the server are generators. `Connection` and `AsyncConne
 
 from __future__ import annotations
 
+import atexit
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -28,7 +29,7 @@ from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
 from pyrqlite._engine.moves import on_one_cluster
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._file_poller import start_poller
-from pyrqlite._forks import fork_barrier, with_lock
+from pyrqlite._forks import fork_barrier, lock_owners, with_lock
 from pyrqlite._lock_keeper import start_keeper
 from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
 from pyrqlite._observer import observed
@@ -58,6 +59,9 @@ class BaseConnection(Generic[R]):
 
     _cursor_class: ClassVar[type[BaseCursor]]
     _lock: Any
+    # None after close(), and if __init__ has failed.
+    _session: EngineSession | None = None
+    _is_dropped = False
     # The module of PEP 249 that it belongs to.
     _interface = "pyrqlite"
 
@@ -87,9 +91,6 @@ class BaseConnection(Generic[R]):
         # The mode while there is no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
-        self._session: EngineSession | None = (
-            None  # for the repr in a report, if the next line fails
-        )
         self._session = self._new_session()
         self._has_file = self._session.database.local is not None
         self._session.see_writes(of_machine=True)
@@ -294,14 +295,23 @@ class BaseConnection(Generic[R]):
         if session.client is not None:
             session.client.close()
         if transaction is not None:
-            self._warn_of_loss(transaction)
+            self._warn_of_loss(transaction, "was closed")
         return session
 
-    def _warn_of_loss(self, transaction: Transaction) -> None:
+    def __del__(self) -> None:
+        self._warn_if_dropped()
+
+    def _warn_if_dropped(self) -> None:
+        """Warn once if the program drops the connection, or ends, before the commit of its writes."""
+        was_dropped, self._is_dropped = self._is_dropped, True
+        if not was_dropped and (transaction := self._transaction) is not None:
+            self._warn_of_loss(transaction, "was dropped")
+
+    def _warn_of_loss(self, transaction: Transaction, how: str) -> None:
         count = len(transaction.log.writes)
         if count and transaction.error is None:
             warn(
-                f"a connection was closed, and {count} writes that were not committed are lost: "
+                f"a connection {how}, and {count} writes that were not committed are lost: "
                 "call commit() or rollback(), or connect with autocommit=True",
                 UncommittedWarning,
             )
@@ -322,3 +332,16 @@ class BaseConnection(Generic[R]):
 
     def __getstate__(self) -> None:
         raise InterfaceError("a connection cannot be pickled: open one in each process")
+
+
+class _AfterExit:
+    """Warns for the connections that are left when the program ends. Python does not free them all."""
+
+    def __del__(self) -> None:
+        for owner in lock_owners():
+            if isinstance(owner, BaseConnection):
+                owner._warn_if_dropped()
+
+
+# Python frees the argument after all functions of `atexit`, which may still commit.
+atexit.register(id, _AfterExit())

@@ -46,6 +46,11 @@ def with_lock(owner: T, in_child: Callable[[T], object] | None = None) -> None:
     _owners[owner] = in_child
 
 
+def lock_owners() -> list[HasLock]:
+    """Return all that `with_lock` was called for, and that still exists."""
+    return [owner for reference in _owners.keyrefs() if (owner := reference()) is not None]
+
+
 # How long a fork waits for a thread. One that runs a function of the program, such as a generator of rows, may
 # be waiting for this very fork.
 _FORK_SECONDS, _IMPORT_SECONDS = 1.0, 60.0

@@ -1,0 +1,99 @@
+"""A connection that goes away with writes that were not committed warns, as close() does."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine, text
+
+import pyrqlite
+import pyrqlite.aio
+import pyrqlite.dbapi2
+import pyrqlite.sqlite3
+from pyrqlite import UncommittedWarning
+from tests.support.servers import RunningServer
+
+INSERT = "INSERT INTO t VALUES (1)"
+
+
+@pytest.fixture
+def url(server: RunningServer) -> str:
+    gc.collect()  # the connections of other tests
+    connection = pyrqlite.connect(server.url, autocommit=True)
+    connection.execute("CREATE TABLE t (a)")
+    connection.close()
+    return server.url
+
+
+@pytest.mark.parametrize(
+    "connect",
+    [
+        pyrqlite.connect,
+        pyrqlite.sqlite3.connect,
+        partial(pyrqlite.dbapi2.connect, autocommit=False),
+        lambda url: asyncio.run(write_in_task(url)),
+    ],
+    ids=["blocking", "sqlite3", "version 2", "asyncio"],
+)
+def test_dropped(url: str, connect: Callable[[str], Any]) -> None:
+    held = [connect(url)]
+    if not held[0].in_transaction:
+        held[0].execute(INSERT)
+    with pytest.warns(UncommittedWarning, match="was dropped, and 1 writes"):
+        held.clear()
+
+
+async def write_in_task(url: str) -> Any:
+    connection = await pyrqlite.aio.connect(url)
+    await connection.execute(INSERT)
+    return connection
+
+
+@pytest.mark.filterwarnings("error")
+def test_nothing_is_lost(url: str) -> None:
+    for end in ("commit", "rollback"):
+        connection = pyrqlite.connect(url)
+        connection.execute(INSERT)
+        getattr(connection, end)()
+        connection.execute("SELECT * FROM t")
+    engine = create_engine(url.replace("http", "rqlite"))
+    engine.connect().execute(text(INSERT))  # the pool rolls it back
+    del connection, engine
+    gc.collect()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="it needs fork")
+@pytest.mark.parametrize(
+    ("end", "warnings"),
+    [
+        ("", 1),
+        ("raise RuntimeError", 1),
+        ("start_daemon()", 1),
+        ("pyrqlite.register_adapter(set, lambda _: 1)", 1),
+        ("os.fork() or sys.exit(); os.wait(); connection.commit()", 0),
+        ("ends.append(connection.commit); start_daemon()", 0),
+    ],
+)
+def test_end_of_the_program(url: str, end: str, warnings: int) -> None:
+    program = f"""if True:
+        import atexit, os, sys, threading
+        start_daemon = threading.Thread(target=lambda: threading.Event().wait(), daemon=True).start
+        ends = []
+        atexit.register(lambda: [end() for end in ends])
+        import pyrqlite
+        connection = pyrqlite.connect({url!r})
+        connection.execute({INSERT!r})
+        {end}
+    """
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert done.stderr.count("UncommittedWarning") == warnings, done.stderr
+    assert "Exception ignored" not in done.stderr
