@@ -12,10 +12,11 @@ from contextlib import suppress
 from copy import copy
 from functools import lru_cache
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, TypedDict, overload
+from typing import TYPE_CHECKING, Any, Generic, overload
 
 from pyrqlite._database.outcome import ConnectionState, PendingRowid
 from pyrqlite._database.session import CallOptions, Outcome, pending_writes
+from pyrqlite._database.session import StatementOptions as StatementOptions
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
@@ -35,19 +36,6 @@ if TYPE_CHECKING:
     from pyrqlite._connection_base import BaseConnection
 
 Description = tuple[tuple[str, TypeCode | None, None, None, None, None, None], ...]
-
-
-class StatementOptions(TypedDict, total=False):
-    """How one statement is sent, in place of what the connection says."""
-
-    level: str | None
-    freshness: str | float | None
-    freshness_strict: bool
-    at_least: int | None
-    timeout: float | None
-    freeze: bool
-    queue: bool
-    wait: bool
 
 
 class BaseCursor(Generic[R]):

@@ -10,6 +10,9 @@ from urllib.parse import urlsplit
 
 __all__ = ["Node"]
 
+SEVERAL_NODES = "For several nodes, write host1:4001,host2:4001"
+# The URLs of SQLAlchemy need these brackets. An IPv6 address has no comma in its own.
+_BRACKETED_NODES = re.compile(r"\[([^\[\]]*,[^\[\]]*)\]")
 _ADDRESS = re.compile(r"([\w.-]+|\[[\w.:%-]+\])(:\d*)?")
 _URL = re.compile(r"(https?)://(?:[^/?#]*@)?([^/?#@]*)(?:[/?#][^@]*)?", re.IGNORECASE)
 
@@ -34,6 +37,12 @@ class Node(NamedTuple):
 
 
 EMBEDDED = Node("embedded", "", 0)
+
+
+def split_nodes(nodes: str) -> list[str]:
+    """Return the addresses in `host:port,host:port`, which may be in brackets."""
+    bracketed = _BRACKETED_NODES.fullmatch(nodes)
+    return [address.strip() for address in (bracketed[1] if bracketed else nodes).split(",")]
 
 
 def split_address(address: str) -> tuple[str, int | None]:

@@ -9,7 +9,7 @@ import math
 import os
 import re
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, unquote
 
 from pyrqlite._forks import cached_property, fork_barrier
 from pyrqlite.errors import InterfaceError, hides_locals
-from pyrqlite.node import EMBEDDED, Node, split_address
+from pyrqlite.node import EMBEDDED, SEVERAL_NODES, Node, split_address, split_nodes
 from pyrqlite.row import R, RowFactory
 from pyrqlite.selectors import NodeSelector, make_selector
 
@@ -40,12 +40,14 @@ LEVELS = ("none", "weak", "linearizable", "strong", "auto")
 UNLIMITED_REDIRECTS = -1
 DEFAULT_PORT = 4001
 TLS_OPTIONS = ("ca_cert", "client_cert", "client_key", "insecure", "ssl_context")
+_SEVERAL_IN_URL = "For several nodes, write http://host1:4001,host2:4001"
 _TRUE, _FALSE = ("1", "true", "yes", "on", ""), ("0", "false", "no", "off")
 _DURATION = re.compile(r"(?:\d+(?:\.\d*)?(?:ns|us|µs|ms|s|m|h))+")
 _URL_IN_PATH = re.compile(
     r"""\b(https?|rqlite[+\w]*)(:|%3A)[/\\]  # pathlib leaves one slash, and may put a folder in front
     | \w\w://
     | \w:[^/\\]*@  # user:password@host
+    | :\d+,[^/\\]*:\d+\]?$  # a list of nodes
     | (:4001|\b(localhost|\d+(\.\d+){3}):\d+)$  # the scheme was forgotten
     """,
     re.IGNORECASE | re.VERBOSE,
@@ -303,7 +305,11 @@ class Options(Generic[R]):
     def _check_address(self) -> None:
         # No message shows a part of an address: in a malformed one, a password can be anywhere.
         if not isinstance(self.target, str | None):
-            raise InterfaceError("the target has to be a str: a URL, :memory: or file:PATH")
+            raise InterfaceError(
+                f"the target has to be a str: a URL, :memory: or file:PATH. {_SEVERAL_IN_URL}"
+            )
+        if not isinstance(self.host, str):
+            raise InterfaceError(f"the host has to be a str. {SEVERAL_NODES}")
         if self.scheme not in (None, "http", "https"):
             raise InterfaceError("the scheme is not one of http, https")
         if self.embedded_path == "":
@@ -311,7 +317,7 @@ class Options(Generic[R]):
         if _URL_IN_PATH.search(self.embedded_path or ""):
             raise InterfaceError(
                 "the path of the database looks like a URL, so no file is opened. For a cluster, give "
-                "http://host:4001 as a str: pathlib and os.path turn a URL into a path"
+                f"http://host:4001 as a str: pathlib and os.path turn a URL into a path. {_SEVERAL_IN_URL}"
             )
         if self.scheme == "http" and self._tls_options and not self.is_embedded:
             raise InterfaceError(
@@ -341,7 +347,7 @@ class Options(Generic[R]):
         if self.is_embedded:
             return [EMBEDDED]
         scheme = "https" if self.is_secure else "http"
-        named = [_node(scheme, part.strip(), self.port) for part in self.host.split(",")]
+        named = [_node(scheme, part, self.port) for part in split_nodes(self.host)]
         return list(dict.fromkeys(named))
 
     @property
@@ -425,17 +431,22 @@ def _from_url(url: str) -> Mapping[str, Any]:
     scheme = scheme.lower()
     if not separator or scheme not in ("http", "https"):
         raise InterfaceError(
-            "the target is not an address: write http://host:4001, https://host:4001, :memory: or file:PATH"
+            "the target is not an address: write http://host:4001, https://host:4001, :memory: or file:PATH. "
+            f"{_SEVERAL_IN_URL}"
         )
     credentials, _, place = rest.partition("?")[0].rpartition("@")
     query = rest.partition("?")[2]
+    if re.search(r"[,; ]https?://", rest.partition("?")[0], re.IGNORECASE):
+        raise InterfaceError(f"the target has more than one URL. {_SEVERAL_IN_URL}")
     if "@" in query:
         raise InterfaceError(
             "an @ or ? in the URL's user, password or options has to be percent-encoded"
         )
     hosts = place.rstrip("/")
     if not hosts or "/" in hosts:
-        raise InterfaceError("the URL has a path, or no host: write http://host:4001/?option=value")
+        raise InterfaceError(
+            f"the URL has a path, or no host: write http://host:4001/?option=value. {_SEVERAL_IN_URL}"
+        )
     Options(host=hosts)  # if the host was forgotten, the query is the rest of a password
     found: dict[str, Any] = {"scheme": scheme, "host": hosts}
     if credentials:
@@ -463,7 +474,17 @@ def check_names(names: Iterable[str]) -> None:
     known = [field.name for field in dataclasses.fields(Options)]
     for name in names:
         if name not in known:
-            raise TypeError(f"connect() has no option {name!r}. The options are {', '.join(known)}")
+            raise TypeError(f"connect() has no option {name!r}. {suggest(name, known)}")
+
+
+def suggest(name: str, known: Collection[str]) -> str:
+    """Return the end of the error for an unknown option: the one that is most like it, and all options."""
+    with fork_barrier():
+        from difflib import get_close_matches
+
+    guesses = get_close_matches(str(name).lower(), known, n=1, cutoff=0.65)
+    guess = f"Did you mean {guesses[0]!r}? " if guesses else ""
+    return f"{guess}The options are {', '.join(known)}"
 
 
 def option_from_text(key: str, text: str) -> Any:
@@ -474,9 +495,9 @@ def option_from_text(key: str, text: str) -> Any:
     if key not in known:
         # What does not look like an option may be the rest of a password.
         shown = repr(key) if key.isidentifier() and text and "@" not in text else "a word after ?"
-        raise InterfaceError(
-            f"{shown} is not an option of a URL. The options are {', '.join(sorted(known))}"
-        )
+        if key in Options.__dataclass_fields__:
+            raise InterfaceError(f"{key!r} is not an option of a URL: give it as a keyword")
+        raise InterfaceError(f"{shown} is not an option of a URL. {suggest(key, sorted(known))}")
     with suppress(ValueError):  # its message quotes the text
         return known[key](text)
     doc = Options.__dataclass_fields__[key].metadata["doc"]
@@ -487,7 +508,7 @@ def _node(scheme: str, address: str, port: int) -> Node:
     try:
         host, named = split_address(address)
     except ValueError as error:
-        raise InterfaceError(str(error)) from None
+        raise InterfaceError(f"{error}. {SEVERAL_NODES}") from None
     if not isinstance(port, int) or not 0 < (named or port) < 65536:
         raise InterfaceError("a port is a number from 1 to 65535")
     return Node(scheme, host, named or port)

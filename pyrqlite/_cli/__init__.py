@@ -43,4 +43,7 @@ def _report(message: str, error: BaseException) -> None:
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Exit with the message, but without the URL that it may quote."""
-        super().error(re.sub(r"\S*(:\S.*@|:/)\S*", "URL", message))
+        message = re.sub(r"\S*(:\S.*@|:/)\S*", "URL", message)
+        if re.match(r"unrecognized arguments: .*(URL|:\d)", message):
+            message += ". For several nodes, write http://host1:4001,host2:4001"
+        super().error(message)

@@ -26,7 +26,7 @@ def add_url_command(
     )
     parser.add_argument(
         "url",
-        help="any node, with all options of connect(): https://user@host:4001?ca_cert=... "
+        help="one or more nodes, with all options of connect(): https://user@host1:4001,host2:4001?ca_cert=... "
         "The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
     )
     parser.set_defaults(parser=parser, run=run)

@@ -42,7 +42,8 @@ def add_commands(commands: Commands) -> None:
 def _file_and_url(text: str) -> tuple[str, str]:
     if not (match := _DATABASE.fullmatch(text)):
         raise argparse.ArgumentTypeError(
-            "write FILE=URL, with a URL that begins with http or https"
+            "write FILE=URL, with a URL that begins with http or https. Several nodes follow it with commas, "
+            "as in host1:4001,host2:4001"
         )
     return os.path.expanduser(match[1]), match[2]
 

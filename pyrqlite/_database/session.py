@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from time import monotonic, perf_counter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.send import (
@@ -31,7 +31,7 @@ from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_
 from pyrqlite._protocol.spool import Spool, SpooledItem
 from pyrqlite._transport.io import Flow, Parameters, Part, Request, RequestKind, Response, target_of
 from pyrqlite.errors import InterfaceError, InternalError, OperationalError
-from pyrqlite.options import LEVELS, Options, check_timeout, duration
+from pyrqlite.options import LEVELS, Options, check_timeout, duration, suggest
 
 if TYPE_CHECKING:
     from pyrqlite._cluster.names import Names
@@ -42,6 +42,19 @@ Share = Callable[[Sequence[Item]], Part]
 _READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
+
+
+class StatementOptions(TypedDict, total=False):
+    """How one statement is sent, in place of what the connection says."""
+
+    level: str | None
+    freshness: str | float | None
+    freshness_strict: bool
+    at_least: int | None
+    timeout: float | None
+    freeze: bool
+    queue: bool
+    wait: bool
 
 
 @dataclass(frozen=True)
@@ -97,7 +110,22 @@ class CallOptions:
         else:
             return self
         changes = {name: value for name, value in changes.items() if value is not DEFAULT}
-        return replace(self, **changes)
+        try:
+            return replace(self, **changes)
+        except TypeError:
+            _check_names(changes)
+            raise
+
+
+def _check_names(names: Iterable[str]) -> None:
+    """Raise TypeError if a keyword of a cursor or a statement is not one of their options."""
+    known = StatementOptions.__annotations__
+    for name in names:
+        if name in known:
+            continue
+        if name in Options.__dataclass_fields__:
+            raise TypeError(f"a statement has no option {name!r}: give it to connect()") from None
+        raise TypeError(f"a statement has no option {name!r}. {suggest(name, known)}") from None
 
 
 _cached_call_options = lru_cache(32, typed=True)(CallOptions)

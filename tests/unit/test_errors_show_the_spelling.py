@@ -1,0 +1,81 @@
+"""A mistyped option suggests the right one, and a wrong list of nodes shows the right form."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine
+from sqlalchemy.exc import ArgumentError
+
+import pyrqlite
+from pyrqlite._cli import main
+from pyrqlite.options import make_options
+
+
+def test_options_of_connections() -> None:
+    connect: Any = pyrqlite.connect
+    with pytest.raises(TypeError, match="Did you mean 'user'"):
+        connect(username="ann")
+    with pytest.raises(pyrqlite.InterfaceError, match="Did you mean 'timeout'"):
+        connect("http://a/?timout=1")
+    with pytest.raises(pyrqlite.InterfaceError, match="give it as a keyword"):
+        connect("http://a/?port=1")
+    with pytest.raises(ArgumentError, match="Did you mean 'level'"):
+        create_engine("rqlite://a/?levle=none")
+
+
+@pytest.mark.parametrize(
+    ("name", "words"),
+    [("levle", "Did you mean 'level'"), ("deadline", "give it to connect"), ("x", "'x'. The op")],
+)
+def test_options_of_statements(name: str, words: str) -> None:
+    options: Any = {name: 1}
+    with closing(pyrqlite.connect("http://127.0.0.1:1")) as connection:
+        with pytest.raises(TypeError, match=words):
+            connection.cursor(**options)
+        with pytest.raises(TypeError, match=words):
+            connection.execute("SELECT 1", **options)
+        with pytest.raises(TypeError, match=words):
+            connection.executemany("DELETE FROM t", [()], **options)
+
+
+@pytest.mark.parametrize("nodes", ["a:1,b:2", "a:1, b:2", "[a:1,b:2]"])
+def test_lists_of_nodes(nodes: str) -> None:
+    for options in (make_options(host=nodes), make_options(f"http://ann@{nodes}/?level=none")):
+        assert [node.netloc for node in options.nodes()] == ["a:1", "b:2"]
+
+
+def test_brackets_of_addresses_stay() -> None:
+    assert [node.host for node in make_options(host="[::1],[::2]").nodes()] == ["::1", "::2"]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"target": "http://a:1,http://b:2"},
+        {"target": "http://a:1/,http://b:2/"},
+        {"target": "http://ann:x@a:1,http://ann:x@b:2"},
+        {"target": "http://a:1;b:2"},
+        {"target": "a:1,b:2"},
+        {"target": "file:a:1,b:2"},  # from Django's NAME
+        {"target": ["http://a:1", "http://b:2"]},
+        {"host": ["a:1", "b:2"]},
+        {"host": "a:1 b:2"},
+        {"host": "http://a:1,http://b:2"},
+    ],
+    ids=str,
+)
+def test_other_lists(given: dict[str, Any]) -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match="host1:4001,host2:4001"):
+        make_options(**given)
+
+
+@pytest.mark.parametrize(
+    "command", ["nodes http://a:1 http://b:2", "run --database app.db=a:1,b:2 -- true"]
+)
+def test_other_lists_in_commands(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        main(command.split())
+    assert "host1:4001,host2:4001" in capsys.readouterr().err
