@@ -27,12 +27,12 @@ from django_rqlite.client import DatabaseClient
 from django_rqlite.creation import DatabaseCreation
 from django_rqlite.errors import ErrorWrapper
 from django_rqlite.features import DatabaseFeatures
-from django_rqlite.functions import NEEDED
 from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.operations import DatabaseOperations
 from django_rqlite.own_blocks import OwnBlock, own_block
 from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
+from django_rqlite.trials import usable_functions
 from django_rqlite.validation import DatabaseValidation
 from pyrqlite.errors import hides_locals
 from pyrqlite.row import RowFactory
@@ -121,7 +121,7 @@ def _with_question_marks(query: str, params: Parameters) -> str:
 
 @dataclass(frozen=True)
 class Server:
-    """The version of a server's SQLite, its SQL functions (in lower case), and whether it enforces foreign keys."""
+    """The version of a server's SQLite, its usable functions in lower case, and if it enforces foreign keys."""
 
     version: tuple[int, ...]
     functions: frozenset[str]
@@ -144,13 +144,7 @@ def _load_server(connection: pyrqlite.Connection) -> Server:
         "SELECT sqlite_version(), (SELECT json_group_array(DISTINCT lower(name)) FROM pragma_function_list)"
     ).fetchone()
     (foreign_keys,) = connection.execute("PRAGMA foreign_keys").fetchone()
-    names = frozenset(json.loads(functions))
-    if "sqrt" in names:
-        try:
-            connection.execute("SELECT sqrt(1)")
-        except pyrqlite.InvalidStatementError:
-            # An embedded server without extensions lists the functions that it hides.
-            names = frozenset(name for name in names if name not in NEEDED)
+    names = usable_functions(connection, json.loads(functions))
     return Server(tuple(map(int, version.split("."))), names, bool(foreign_keys))
 
 

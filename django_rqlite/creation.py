@@ -72,6 +72,7 @@ class DatabaseCreation(BaseDatabaseCreation):
     def _refuse_real_database(self) -> None:
         settings_dict = self.connection.settings_dict
         test = {**settings_dict, **dict.fromkeys(_SERVER, ""), "NAME": self._get_test_db_name()}
+        test["TEST"] = {RUNNING: True}
         if _locations(settings_dict) & _locations(test):
             raise ImproperlyConfigured(
                 f"DATABASES[{self.connection.alias!r}]: TEST NAME is the real database; "
@@ -101,7 +102,7 @@ class DatabaseCreation(BaseDatabaseCreation):
             drop_from_memory(in_process_target(":memory:", self.connection.alias))
         else:
             path = test_database_name.removeprefix("file:")
-            for suffix in ("", "-lock", "-wal", "-shm"):
+            for suffix in ("", "-lock", "-wal", "-shm", "-journal"):
                 with contextlib.suppress(FileNotFoundError):
                     os.remove(path + suffix)
 

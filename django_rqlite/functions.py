@@ -119,7 +119,7 @@ def _remainder_without_loop() -> Template:
         f"CASE {_OF_WHOLE_NUMBERS} WHEN abs(a+0.0)<abs(b+0.0) THEN a+0.0 "
         f"WHEN abs((a+0.0)/b)<{2**52} AND abs(b+0.0) {_SPLITTABLE} "
         # The quotient may have been rounded up.
-        f"THEN {rest}+(({rest})*sign(a)<0)*sign(a)*abs(b+0.0) "
+        f"THEN {rest}+(({rest})*sign(a+0.0)<0)*sign(a+0.0)*abs(b+0.0) "
         "WHEN b<>0 AND abs(a+0.0)<9e999 "
         f"THEN {_refusal('Mod takes no fractions with a quotient above 4e15 here, nor huge numbers')} END",
     )
@@ -229,6 +229,7 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
     # 53 random bits, as Python's random() makes them.
     "RAND": (Template("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
     "COT": (Template("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
+    "SIGN": (_plain("sign"), _with_names("a", "(a+0>0)-(a+0<0)")),
     "POWER": (_plain("power"), _plain("pow")),
     **{
         name: (_plain(name.lower()),)
@@ -244,7 +245,6 @@ SUBQUERY_AGGREGATES = frozenset(
     {"VAR_POP", "VAR_SAMP", "STDDEV_POP", "STDDEV_SAMP", "BIT_AND", "BIT_OR", "BIT_XOR"}
 )
 AGGREGATES = SUBQUERY_AGGREGATES | {"ANY_VALUE"}
-NEEDED = frozenset(need for each in TEMPLATES.values() for one in each for need in one.needs)
 RANDOM = frozenset({"RAND", "UUIDV4", "UUIDV7"})
 _EXTENSIONS = {
     **dict.fromkeys(("REGEXP",), "regexp"),
@@ -280,6 +280,6 @@ def missing_function(name: str, functions: str) -> NotSupportedError:
     else:
         extension = f"an extension such as sqlean's {_EXTENSIONS.get(name, 'math')!r}"
     return NotSupportedError(
-        f"{name} needs the SQL function {functions}, which the server lacks: start every rqlited with "
-        f"-extensions-path and {extension} that has it"
+        f"{name} needs the SQL function {functions}, which the server lacks, or has with another meaning: "
+        f"start every rqlited with -extensions-path and {extension} that has it"
     )

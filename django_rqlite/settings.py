@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
 
 from pyrqlite.errors import hides_locals
-from pyrqlite.options import Options, Secret, is_database_name
+from pyrqlite.options import TLS_OPTIONS, Options, Secret, is_database_name, suggest
 
 # Options of the driver that Django's own settings set.
 _DJANGO_SETTINGS = {
@@ -28,6 +28,15 @@ _KNOWN = {field.name for field in dataclasses.fields(Options)} - {
     "detect_types",
     "row_factory",
 }
+# A server in this process has no use for these.
+_CLUSTER_OPTIONS = (
+    "scheme",
+    *TLS_OPTIONS,
+    "session",
+    "discovery",
+    "translate_address",
+    "read_from",
+)
 TRANSACTION_MODES = ("DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 # In the settings TEST: the connection has a test database.
 RUNNING = "RUNNING"
@@ -46,15 +55,20 @@ def connection_parameters(
             "For a server in this process (a path or ':memory:'), leave out HOST"
         )
     params = _options(settings_dict)
-    if settings_dict.get("TEST", {}).get(RUNNING):
+    is_test = settings_dict.get("TEST", {}).get(RUNNING)
+    if is_test:
         # These files have the real database.
         params = {key: value for key, value in params.items() if key not in ("replica", "local")}
     if _is_url(name):
         given = {key: settings_dict.get(key.upper()) for key in ("user", "password")}
+        if settings_dict.get("PORT"):
+            given["port"] = _port(settings_dict["PORT"])
         return {**params, **{key: value for key, value in given.items() if value}, "target": name}
     if name and settings_dict["HOST"]:
         params["name"] = name
     elif name:
+        if not is_test:
+            _check_no_cluster(settings_dict, alias)
         params["target"] = in_process_target(name, alias)
         params["embedded"] = {**_IN_PROCESS, **params.get("embedded", {})}
         return params
@@ -65,6 +79,17 @@ def connection_parameters(
     if "port" in params:
         params["port"] = _port(params["port"])
     return params
+
+
+def _check_no_cluster(settings_dict: Mapping[str, Any], alias: str) -> None:
+    """Raise ImproperlyConfigured if settings without a HOST are meant for a cluster."""
+    given = [key for key in ("PORT", "USER", "PASSWORD") if settings_dict.get(key)]
+    given += [key for key in _CLUSTER_OPTIONS if settings_dict["OPTIONS"].get(key) is not None]
+    if given:
+        raise ImproperlyConfigured(
+            f"DATABASES[{alias!r}] has {', '.join(given)}, but HOST is empty, so NAME would be a database in this "
+            f"process. For a cluster, set HOST, such as 'localhost'. Otherwise leave out {', '.join(given)}"
+        )
 
 
 def with_secrets(params: Mapping[str, Any]) -> dict[str, Any]:
@@ -122,9 +147,8 @@ def _options(settings_dict: Mapping[str, Any]) -> dict[str, Any]:
                 "their sockets"
             )
         if key not in _KNOWN:
-            raise ImproperlyConfigured(
-                f"{key!r} is not an option of rqlite: the options are {', '.join(sorted(_KNOWN))}"
-            )
+            known = sorted({*_KNOWN, "transaction_mode"})
+            raise ImproperlyConfigured(f"{key!r} is not an option of rqlite. {suggest(key, known)}")
     level = str(options.get("isolation_level", "")).upper()
     if level == "AUTOCOMMIT":
         raise ImproperlyConfigured(

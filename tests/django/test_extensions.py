@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from django.db import NotSupportedError, transaction
 from django.db.models import Value
-from django.db.models.functions import MD5, Sin
+from django.db.models.functions import MD5, Log, Sign, Sin, Sqrt
 
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
@@ -44,10 +44,30 @@ static void sine(sqlite3_context *context, int count, sqlite3_value **values) {
     sqlite3_result_double(context, sin(sqlite3_value_double(values[0])));
 }
 
+/* As in SpatiaLite, integers lose their upper half, and the base comes last. */
+static void root(sqlite3_context *context, int count, sqlite3_value **values) {
+    sqlite3_result_double(context, sqrt(sqlite3_value_int(values[0])));
+}
+
+static void sign(sqlite3_context *context, int count, sqlite3_value **values) {
+    int whole = sqlite3_value_type(values[0]) == SQLITE_INTEGER;
+    double value = whole ? sqlite3_value_int(values[0]) : sqlite3_value_double(values[0]);
+    sqlite3_result_double(context, (value > 0) - (value < 0));
+}
+
+static void logarithm(sqlite3_context *context, int count, sqlite3_value **values) {
+    double value = sqlite3_value_double(values[0]), base = sqlite3_value_double(values[1]);
+    sqlite3_result_double(context, log(value) / log(base));
+}
+
 int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
     SQLITE_EXTENSION_INIT2(api);
     int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC;
     sqlite3_create_function(db, "regexp", 2, flags, 0, regexp, 0, 0);
+    sqlite3_create_function(db, "sqrt", 1, flags, 0, root, 0, 0);
+    sqlite3_create_function(db, "sign", 1, flags, 0, sign, 0, 0);
+    sqlite3_create_function(db, "log", 2, flags, 0, logarithm, 0, 0);
+    sqlite3_create_function(db, "atan2", 1, flags, 0, sine, 0, 0);
     return sqlite3_create_function(db, "sin", 1, flags, 0, sine, 0, 0);
 }
 """
@@ -55,7 +75,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 
 @pytest.fixture(scope="module")
 def extensions(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with an extension that has regexp() and sin()."""
+    """A folder with an extension that has regexp() and sin(), and functions with other meanings."""
     folder = tmp_path_factory.mktemp("extensions")
     return build_extension(SOURCE, folder)
 
@@ -86,3 +106,12 @@ def test_functions_of_an_extension() -> None:
     assert Customer.objects.filter(balance=1).get().name == "ann"
     with pytest.raises(NotSupportedError, match=r"MD5 needs .*crypto_md5.*-extensions-path"):
         Customer.objects.annotate(hash=MD5("name")).first()
+
+
+@pytest.mark.usefixtures("extended")
+def test_functions_with_another_meaning_are_not_used() -> None:
+    Customer.objects.create(name="ann")
+    found = Customer.objects.values_list(Sqrt(10**10), Sign(2**32), Sign(-0.5), Sign(0))
+    assert found.get() == (10**5, 1, -1, 0)
+    with pytest.raises(NotSupportedError, match="another meaning"):
+        Customer.objects.values_list(Log(2, 8)).get()

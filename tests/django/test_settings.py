@@ -63,6 +63,14 @@ class TestParameters:
 
     def test_address(self) -> None:
         assert parameters(NAME="http://h:1") == {"target": "http://h:1"}
+        assert parameters(NAME="http://h", PORT="2") == {"target": "http://h", "port": 2}
+
+    def test_a_test_database_keeps_the_options_of_the_cluster(self) -> None:
+        given = {**connection.settings_dict, "NAME": "shop", "HOST": "h", "USER": "u"}
+        given |= {"OPTIONS": {"scheme": "https"}, "TEST": {"NAME": None}}
+        wrapper = DatabaseWrapper(given, "secured")
+        name = wrapper.creation._create_test_db(0, autoclobber=True)
+        assert parameters(**{**given, "NAME": name})["target"].startswith(":memory:")
 
     @pytest.mark.parametrize(
         ("given", "words"),
@@ -70,7 +78,11 @@ class TestParameters:
             ({"NAME": "shop.db", "HOST": "h"}, "plain name"),
             ({"HOST": "h", "PORT": "x"}, "PORT is not a number"),
             ({"OPTIONS": {"pool": True}}, "no option pool"),
-            ({"OPTIONS": {"levle": "none"}}, "'levle' is not an option.*level"),
+            ({"OPTIONS": {"levle": "none"}}, "'levle' is not an option.*Did you mean 'level'"),
+            ({"OPTIONS": {"transaction_mod": "IMMEDIATE"}}, "Did you mean 'transaction_mode'"),
+            ({"NAME": "shop", "PORT": 4001}, "has PORT, but HOST is empty"),
+            ({"NAME": Path("a.db"), "USER": "u", "PASSWORD": "p"}, "has USER, PASSWORD, but HOST"),
+            ({"NAME": "shop", "OPTIONS": {"ca_cert": "ca.pem"}}, "has ca_cert, but HOST"),
             ({"OPTIONS": {"host": "h"}}, "set HOST beside OPTIONS"),
             ({"OPTIONS": {"isolation_level": "autocommit"}}, "atomic\\(\\) do nothing"),
         ],

@@ -1,0 +1,78 @@
+"""Find the functions of a server that compute what Django expects.
+
+A name does not tell that. In SpatiaLite, `log` takes its base last, and integers lose their upper half.
+The `regexp` of ICU has to match the whole text.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import sqlite3
+from collections.abc import Collection, Sequence
+
+import pyrqlite
+
+_LARGE = 10**10  # it does not fit into 32 bits
+
+
+def _near(name: str, *calls: tuple[float | None, ...]) -> str:
+    """Return the condition that each call has its result. A call is its arguments, and then that result."""
+    conditions = []
+    for *arguments, result in calls:
+        call = f"{name}({','.join(map(repr, arguments))})"
+        conditions.append(
+            f"{call} IS NULL" if result is None else f"abs({call}/{float(result)!r}-1)<1e-9"
+        )
+    return " AND ".join(conditions)
+
+
+def _hash(name: str, algorithm: str) -> str:
+    digest = hashlib.new(algorithm, "ä".encode(), usedforsecurity=False).hexdigest()
+    call = f"{name}(char(228))"
+    return f"'{digest}' IN (lower(hex({call})), lower({call}))"
+
+
+# For each function that the backend may use, a condition that holds if it is right.
+TRIALS = {
+    **{
+        name: _near(name, *((x, getattr(math, name)(x)) for x in (0.5, _LARGE)))
+        for name in ("atan", "cos", "sin", "sqrt", "tan")
+    },
+    **{
+        name: _near(name, (0.5, getattr(math, name)(0.5)), (2**32, None))
+        for name in ("acos", "asin")
+    },
+    **{name: _near(name, (2, 3, 8), (_LARGE, 0.5, 10**5)) for name in ("pow", "power")},
+    "atan2": _near("atan2", (1, 2, math.atan2(1, 2)), (_LARGE, 2 * _LARGE, math.atan2(1, 2))),
+    "exp": _near("exp", (0.5, math.exp(0.5))) + f" AND exp({-(2**32)})=0",
+    "ln": _near("ln", (0.5, math.log(0.5)), (_LARGE, math.log(_LARGE))),
+    "log": _near("log", (2, 8, 3), (10, _LARGE, 10)),
+    "sign": _near("sign", (-0.5, -1), (2**32, 1)),
+    "regexp": "'abc' REGEXP 'b' AND NOT 'abc' REGEXP '^b' AND NOT 'abc' REGEXP 'B'",
+    **{
+        prefix + algorithm: _hash(prefix + algorithm, algorithm)
+        for algorithm in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
+        for prefix in ("", "crypto_")
+    },
+}
+
+
+def usable_functions(connection: pyrqlite.Connection, listed: Collection[str]) -> frozenset[str]:
+    """Return the functions that a server lists, without those that fail their trial."""
+    return frozenset(listed) - _failing(connection, [name for name in TRIALS if name in listed])
+
+
+def _failing(connection: pyrqlite.Connection, names: Sequence[str]) -> set[str]:
+    if not names:
+        return set()
+    try:
+        row = connection.execute(f"SELECT {','.join(TRIALS[name] for name in names)}").fetchone()
+    except pyrqlite.DatabaseError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
+            raise
+        # A function takes other arguments. Or an embedded server without extensions lists one that it hides.
+        if len(names) == 1:
+            return {*names}
+        return set[str]().union(*(_failing(connection, [name]) for name in names))
+    return {name for name, holds in zip(names, row, strict=True) if not holds}

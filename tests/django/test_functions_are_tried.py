@@ -1,0 +1,35 @@
+"""The backend uses a function of the server for its results, not for its name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite.sqlite3
+from django_rqlite.functions import TEMPLATES
+from django_rqlite.trials import TRIALS, usable_functions
+
+
+def test_each_function_that_is_needed_has_a_trial() -> None:
+    needed = {need for each in TEMPLATES.values() for one in each for need in one.needs}
+    assert set(TRIALS) == needed | {"regexp"}
+
+
+@pytest.mark.parametrize(
+    ("name", "count", "function", "is_usable"),
+    [
+        ("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)), True),
+        ("regexp", 2, lambda pattern, text: bool(re.fullmatch(pattern, text)), False),  # ICU
+        ("md5", 1, lambda text: text, False),
+        ("sha1", 2, lambda text, salt: text, False),
+    ],
+)
+def test_trial(name: str, count: int, function: Callable[..., Any], is_usable: bool) -> None:
+    with closing(pyrqlite.sqlite3.connect(":memory:")) as connection:
+        connection.create_function(name, count, function)
+        usable = usable_functions(connection, [name, "sign", "abs"])
+    assert usable == {"sign", "abs", *([name] if is_usable else [])}
