@@ -1,0 +1,36 @@
+"""Examples that have to do more than run without an error."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+
+from tests.docs.examples import blocks
+from tests.docs.test_examples import ROOT
+
+pytestmark = pytest.mark.slow
+
+
+def example(page: str, words: str) -> str:
+    return next(block for block in blocks(ROOT / "docs" / page) if words in block)
+
+
+def test_opentelemetry_prints_a_span() -> None:
+    program = example("logs-and-traces.md", "PyrqliteInstrumentor")
+    printed = subprocess.check_output([sys.executable, "-c", program])
+    assert json.loads(printed)["attributes"]["db.operation.name"] == "SELECT"
+
+
+def test_the_health_check_ends_at_its_deadline() -> None:
+    program = example("guides/health-checks.md", "def healthy").partition("assert")[0]
+    names: dict[str, Any] = {}
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        exec(program.replace("localhost:4001", f"127.0.0.1:{silent.getsockname()[1]}"), names)
+        assert not names["healthy"]()
+    assert names["connection"].options.deadline == 2
+    names["connection"].close()
