@@ -41,7 +41,7 @@ _PAUSE = 0.01
 # How far a node's last write may be behind that of another node, and how long a node gets to catch up.
 _LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
 STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
-_NODES = Request(
+NODES = Request(
     "GET",
     "/nodes",
     None,
@@ -427,12 +427,16 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
 
 def list_nodes(node: Node, *, has_own_socket: bool = False) -> Flow[Mapping[str, NodeInfo] | None]:
     """Return the nodes that this one lists, by their ids; None if it does not."""
-    request = _NODES._replace(has_own_socket=has_own_socket)
+    request = NODES._replace(has_own_socket=has_own_socket)
     results: list[SendResult] = yield SendAll([Send(node, request)], SECONDS, bool)
-    for _, outcome, _ in results:
-        if isinstance(outcome, Response) and outcome.status == 200:
-            with suppress(InternalError, RecursionError):
-                return {listed.id: listed for listed in listed_nodes(outcome)}
+    return nodes_in(results[0].outcome) if results else None
+
+
+def nodes_in(outcome: object) -> Mapping[str, NodeInfo] | None:
+    """Return the nodes in the outcome of NODES, by their ids; None if it has no list."""
+    if isinstance(outcome, Response) and outcome.status == 200:
+        with suppress(InternalError, RecursionError):
+            return {listed.id: listed for listed in listed_nodes(outcome)}
     return None
 
 

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.discovery import SingleFlight
 from pyrqlite._cluster.shared import Shared
 from pyrqlite._database.changes.tracking import TrackedNames
 from pyrqlite._database.idempotency_keys import IdempotencyKeys
@@ -27,6 +28,8 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
 
 _SCHEMA_SECONDS = 60.0
+# After so long, a listing of the nodes' versions counts as abandoned.
+_LISTING_SECONDS = 3.0
 
 
 @dataclass(slots=True)
@@ -132,6 +135,7 @@ class Database:
         self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
         self.clock = Clock()
         self.capabilities = Capabilities()
+        self.listing: SingleFlight[None] = SingleFlight(_LISTING_SECONDS)
         self.local = None if options.local is None else FileFreshness(options.local)
         if self._replica_path is not None:
             self.local = ReplicaFreshness(self._replica_path, self.capabilities)

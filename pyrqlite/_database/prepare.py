@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain
@@ -12,11 +13,14 @@ from typing import Any
 
 from pyrqlite._database.session import CallOptions, Session
 from pyrqlite._plan.counts import changing_call
+from pyrqlite._plan.covers import NeedsServer
 from pyrqlite._plan.determinism.constants import Constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, time_text
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
+from pyrqlite._plan.old_servers import check_for_old_server
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.syntax import ends_with_returning
+from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, parse_once
@@ -26,6 +30,10 @@ from pyrqlite.types import AS_THEY_ARE, Value, adapt
 # The values for each run of a statement, in the order of their numbers. `execute` has one row.
 Rows = Sequence[Sequence[Value]]
 _SHORT_TEXT = 128  # characters
+_MIXED_REALS = (
+    "some nodes run rqlite 10 and others an older one. If a write makes a text or JSON of a REAL, as this one may, "
+    "they store other digits: upgrade all nodes, and then run `pyrqlite verify`"
+)
 
 
 class PlainRow(tuple[Value, ...]):
@@ -118,6 +126,8 @@ def prepare(
     """
     statement, schema = plan.statement, plan.schema
     frozen, completed, given = statement, plan, rows
+    if session.database.capabilities.has_mixed_reals:
+        _warn_of_reals(session, plan, rows)
     # The server does not replace clocks in a write with RETURNING: its parser never sees it.
     if (options.freeze or statement.has_returning) and not plan.is_constant:
         _check(session, plan.constants, options)
@@ -166,6 +176,20 @@ def _check(session: Session, constants: Constants, options: CallOptions) -> None
         if cause.key not in warned:
             warned.add(cause.key)
             warn(cause.message, DeterminismWarning)
+
+
+def _warn_of_reals(session: Session, plan: Plan, rows: Rows) -> None:
+    """Warn once if a write may store a REAL as a text, whose digits depend on the version of a node."""
+    statement, warned = plan.statement, session.database.warned
+    stores = statement.is_dml or isinstance(statement.tree, tree.CreateTableAs)
+    if not stores or (_MIXED_REALS,) in warned:
+        return
+    if plan.schema is not None:
+        with suppress(NeedsServer):
+            check_for_old_server(statement, plan.schema, plan.used_names, rows)
+            return
+    warn(_MIXED_REALS, DeterminismWarning)
+    warned.add((_MIXED_REALS,))  # if a filter has made it an error, the next write raises it too
 
 
 def _now(session: Session) -> datetime:

@@ -120,6 +120,8 @@ def _read_at_node(
                 )
             finally:
                 under_way.discard(own)
+            if not database.capabilities.has_exact_json_reals:
+                continue  # only this answer has shown that a node is old
             rows = packed.rows_by_key(answer.results[0])
             return Outcome(packed.described, rows, len(rows))
         except WrongForm as wrong:

@@ -21,10 +21,12 @@ from pyrqlite._database.database import Database
 from pyrqlite._database.groups import Alike
 from pyrqlite._database.idempotency_keys import IdempotencyKey
 from pyrqlite._database.mode import Mode
+from pyrqlite._database.node_versions import list_versions
 from pyrqlite._database.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.outcome import Outcome as Outcome
 from pyrqlite._database.own_writes import OwnWrites
 from pyrqlite._logs import logger
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
 from pyrqlite._protocol.errors import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
@@ -230,29 +232,35 @@ def send_statements(
     """
     cluster, database = session.cluster, session.database
     own, capabilities = database.own_writes, database.capabilities
+    if capabilities.may_improve and kind.repeatable and monotonic() >= capabilities.next_listing:
+        yield from list_versions(database)
     confirmed, sent_at = None, perf_counter()
     is_weak = kind is _READ and endpoint.level in (None, "weak")
     if is_weak and needs_own_writes and own is not None:
         confirmed = own.trusted(cluster.failed_at, sent_at)
         if confirmed is None and own.has_any:
             return (yield from _read_own_writes(session, own, endpoint, items, timeout, share))
-    request = _request_of(session, endpoint, items, timeout, kind)
-    if share is not None:
-        request.part = share(items)
-    response = yield from send_request(cluster, request)
+    request = _request_of(session, endpoint, items, timeout, kind, share)
+    try:
+        response = yield from send_request(cluster, request)
+    except OperationalError as error:
+        strong = _endpoint_after(error, endpoint)
+        return (yield from send_statements(session, strong, items, timeout, kind, share, False))
     version = response.headers.get("x-rqlite-version", "") or ""
     if version not in capabilities.headers:
         capabilities.read_header(version)
-    if not capabilities.has_linearizable_reads and kind.repeatable:
-        was_weak = request.parameters.get("level") == "linearizable"
-        if was_weak or not capabilities.is_supported:
-            # Only this answer has shown that the node is old.
-            return (
-                yield from send_statements(session, endpoint, items, timeout, kind, None, False)
-            )
+    if (
+        not capabilities.has_linearizable_reads
+        and kind.repeatable
+        and (request.parameters.get("level") == "linearizable" or not capabilities.is_supported)
+    ):
+        # Only this answer has shown that the node is old. It has read at the level weak.
+        return (yield from send_statements(session, endpoint, items, timeout, kind, None, False))
     answer = _answer_in(response, request, items)
     if cluster.nodes.proxy is None:
         answer.server = response.node, response.headers.get("x-rqlite-served-by", "")
+    else:
+        yield from _check_leader(session, request, response, items)
     if own is None:
         return answer
     if confirmed is not None:
@@ -263,12 +271,39 @@ def send_statements(
     return answer
 
 
+def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:
+    """Return the level strong if a linearizable read has waited in vain for the log. Raises any other error.
+
+    After a node has joined or left, rqlite waits for the next entry of the log. A read at the level strong is one.
+    """
+    if endpoint.level != "linearizable" or "timeout waiting for fsm" not in str(error):
+        raise error
+    return endpoint._replace(level="strong")
+
+
+def _check_leader(
+    session: Session, request: Request, response: Response, items: Sequence[Item]
+) -> Flow[None]:
+    """Ask a new leader for its SQLite. A forwarded answer has the version of the node that has forwarded it."""
+    capabilities = session.database.capabilities
+    leader = response.headers.get("x-rqlite-served-by", "")
+    is_read = request.kind.led and request.kind.repeatable and request.path != EXECUTE.path
+    if not (is_read and leader) or leader in capabilities.leaders:
+        return
+    if CAPABILITIES_QUERY in items:
+        capabilities.leaders.add(leader)
+    elif capabilities.has_exact_json_reals:
+        answer = yield from send_query(session, [CAPABILITIES_QUERY])
+        capabilities.record_result(answer.results[0])
+
+
 def _request_of(
     session: Session,
     endpoint: Endpoint,
     items: Sequence[Item],
     timeout: float | None,
     kind: RequestKind,
+    share: Share | None,
 ) -> Request:
     """Return the request with these statements. Raises NotSupportedError if the server is too old."""
     capabilities = session.database.capabilities
@@ -280,6 +315,8 @@ def _request_of(
     path, parameters, target = _url_of(endpoint, kind.led)
     body = dumps(items)
     request = Request("POST", path, body, kind, timeout, parameters, kind.led, target)
+    if share is not None:
+        request.part = share(items)
     if kind.repeatable:  # the answer to a write is never spooled
         for each in items:
             if type(each) is SpooledItem:
@@ -348,15 +385,8 @@ def _read_confirming(
 ) -> Flow[Answer]:
     """Read at a level at which the server has applied the complete log, and trust that server from now on."""
     sent_at = perf_counter()
-    try:
-        endpoint = endpoint._replace(level="linearizable")
-        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
-    except OperationalError as error:
-        # At that level the leader waits only for a second until it has applied its log.
-        if "timeout waiting for fsm" not in str(error):
-            raise
-        endpoint = endpoint._replace(level="strong")
-        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
+    endpoint = endpoint._replace(level="linearizable")
+    answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
     own.confirm(answer.server, sent_at, clock)
     return answer
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
+from time import monotonic
 
 from pyrqlite._cluster.retry_policies import CONFLICT_ATTEMPTS, Retries, conflict_retry
 from pyrqlite._database import database_name
+from pyrqlite._database.all_nodes import LOGGED_KINDS, admit_write
 from pyrqlite._database.locks import release_locks
 from pyrqlite._database.mode import Isolation
 from pyrqlite._database.prepare import (
@@ -133,6 +135,11 @@ def _write_rows(
         yield from _find_last_rowid(session, statement)
     given = statement
     try:
+        if (
+            not statement.suits_all_nodes
+            or monotonic() >= session.database.capabilities.next_listing
+        ):
+            yield from admit_write(session, statement)
         if state.settings:
             statement = yield from _admit(session, statement, options)
         flow = _in_transaction(session, statement, rows, options, not options.queue)
@@ -251,6 +258,8 @@ def _by_kind(
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
         return (yield from answer_setting(session, statement, options))
     statement = yield from _admit(session, statement, options)
+    if kind in LOGGED_KINDS:
+        yield from admit_write(session, statement)
     if is_maintenance(statement) and not _is_in_sqlite_transaction(session):
         # An open transaction stays open: its commit still has to validate what it has read.
         prepared = prepare(session, plan(statement, None), rows, options)

@@ -6,6 +6,7 @@ from collections.abc import Sequence, Set
 from dataclasses import replace
 from itertools import chain, groupby, repeat
 
+from pyrqlite._database.all_nodes import admit_write
 from pyrqlite._database.changes.triggers import with_drops
 from pyrqlite._database.prepare import drop_returning, prepare
 from pyrqlite._database.reservations import with_next_key_in_text
@@ -116,6 +117,8 @@ def _run(
     begin = _open_begin(statements)
     closed = statements[:begin]
     _check_allowed(statements[: begin + 1])
+    if closed:
+        yield from admit_write(session, *closed)  # its queries run on all nodes too
     for is_vacuum, part in groupby(closed, lambda statement: statement.verb == "VACUUM"):
         if is_vacuum:
             for statement in part:

@@ -41,6 +41,8 @@ def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:
         "noparse": not (endpoint.is_parsed or endpoint.is_rewritten),
         "transaction": endpoint.is_transaction,
         "level": endpoint.level,
+        # The default is 10 s. After this time the driver reads at the level strong.
+        "linearizable_timeout": "500ms" if endpoint.level == "linearizable" else None,
         "freshness": endpoint.freshness,
         "freshness_strict": endpoint.is_strict,
         "queue": endpoint.is_queued,

@@ -13,6 +13,7 @@ from itertools import pairwise
 
 from pyrqlite._forks import cached_property
 from pyrqlite._sql import tree
+from pyrqlite._sql.features import Feature, newest_feature
 from pyrqlite._sql.grammar.statements import parse_tokens
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Placeholders, apply_templates, are_bound, bind
@@ -55,6 +56,7 @@ _KINDS = {
 STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
 _BEFORE_TRIGGER = ("EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY")
 _TEMPORARY = {("create", "temp"), ("create", "temporary"), ("temp", ".")}
+_STATISTICS = frozenset({"sqlite_stat1", "sqlite_stat2", "sqlite_stat3", "sqlite_stat4"})
 # Longer texts (a VALUES of thousands of rows) are parsed anew: they seldom come back, and would fill the cache.
 _CACHED_LENGTH = 16_384
 
@@ -86,6 +88,23 @@ class Statement:
     def is_temporary(self) -> bool:
         """Whether it makes, changes or copies something of the TEMP database."""
         return _is_temporary(self)
+
+    @cached_property
+    def feature(self) -> Feature | None:
+        """The newest SQL in it that some supported servers lack."""
+        return newest_feature(self.tree, self.text)
+
+    @cached_property
+    def statistics(self) -> frozenset[str]:
+        """SQLite's tables of statistics that it names."""
+        if "sqlite_stat" not in self.text.lower():  # it saves a walk through a long VALUES
+            return frozenset()
+        return _STATISTICS.intersection(name.folded for name in self.tree.walk(tree.Name))
+
+    @cached_property
+    def suits_all_nodes(self) -> bool:
+        """Whether every node can compile it if one can."""
+        return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
     def variant(self, text: str) -> Statement:
         """Parse a text that is made of this one, and comes back if this one does."""

@@ -134,6 +134,7 @@ class FetchedCovers:
             covers = [each for each in dict.fromkeys(covers) if each not in steps]
         database, limits = session.database, limits_for(len(covers) or 1, self.scale)
         groups, fetches = fetch_items(self._layouts, covers, limits, database.capabilities)
+        was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
         if database.local is not None and options is not None and options.allows_local:
@@ -157,6 +158,8 @@ class FetchedCovers:
             found = yield from unpack_covers(groups, results[1:])
             probed = results[len(items) - 1] if probe else None
             time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
+        if was_exact and not database.capabilities.has_exact_json_reals:
+            return (yield from self.fetch(missing))  # an old node may have rounded the REALs
         self.has_old_seed = False
         for cover, rows in found.items():
             if isinstance(rows, str):

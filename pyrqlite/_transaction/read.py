@@ -124,6 +124,7 @@ class _Read:
         is_count = plan.counts_objects and self._is_logged
         self._objects = self._add(SCHEMA_QUERIES[0]) if is_count else None
         self._row: int | None = None
+        self._was_exact = False
 
     def _add(self, statement: Item) -> int:
         self._lead.append(statement)
@@ -239,8 +240,13 @@ class _Read:
         if seed is None or self._cover is None:
             return Snapshot(self._lead)
         fetch = fetch_item(seed.scan.layout, self._cover, IN_PASSING, database.capabilities)
-        self._row = self._add(fetch)
+        self._row, self._was_exact = self._add(fetch), database.capabilities.has_exact_json_reals
         return Snapshot(self._lead)
+
+    @property
+    def _may_be_rounded(self) -> bool:
+        """Whether the fetch was made for new nodes, and an old one has shown up since."""
+        return self._was_exact and not self._session.database.capabilities.has_exact_json_reals
 
     def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
         """Return the result as a part of the fetched row; None if the server has to run the query too."""
@@ -261,6 +267,8 @@ class _Read:
         results = snapshot.results = answer.results
         if results[0].error is not None or results[0].values[0][1] != columns.schema_version:
             return None
+        if self._may_be_rounded:
+            return None
         try:
             self._fetched = fetched_rows(cover, results[row])
         except NeedsServer:
@@ -272,7 +280,7 @@ class _Read:
 
     def _sow(self, seed: Seed, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
         """Keep the rows for a later write."""
-        if type(outcome.rows) is SpooledRows:
+        if type(outcome.rows) is SpooledRows or self._may_be_rounded:
             return
         rows: Sequence[Row] = outcome.rows
         if self._session.has_text_factory:

@@ -86,7 +86,7 @@ class Admin:
 
         Raises:
 
-        - ProgrammingError: no node has this id, or it leads already.
+        - ProgrammingError: no node has this id, it leads already, or it is a read replica.
         - OutcomeUnknownError: the response was lost; another node may lead now.
         """
         self._run(_operations.step_down(self._session, to, wait, timeout))

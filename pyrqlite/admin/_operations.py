@@ -35,6 +35,8 @@ from pyrqlite.options import duration
 
 E = TypeVar("E", bound=Exception)
 NodeChoice = str | NodeInfo | None
+# How long a node gets to answer the one that lists it.
+_LISTING_SECONDS = 1.0
 
 
 def nodes(session: EngineSession, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
@@ -81,7 +83,17 @@ def ready(
 def step_down(
     session: EngineSession, to: str | None, wait: bool, timeout: float | None
 ) -> Flow[None]:
-    """Transfer the leadership to the node with the id `to`, or to any."""
+    """Transfer the leadership to the node with the id `to`, or to any.
+
+    The server reports success even if `to` is a read replica. So the nodes are listed first. If the user may not do
+    that, the leader is asked for afterwards.
+    """
+    try:
+        listed = [] if to is None else (yield from nodes(session, _LISTING_SECONDS, timeout))
+    except AccessDeniedError:
+        listed = []
+    if any(node.id == to and not node.voter for node in listed):
+        raise ProgrammingError(f"{to!r} is a read replica, which cannot lead: name a voter")
     body = None if to is None else json.dumps({"id": to}).encode()
     parameters: Parameters = {"timeout": "30s", "wait": bool(wait)}
     request = Request(
@@ -97,6 +109,10 @@ def step_down(
         yield from send_request(session.cluster, request)
     except OutcomeUnknownError as error:
         raise _step_down_refused(error, to) from error
+    if to is not None and wait and not listed:
+        found = yield from leader(session, _LISTING_SECONDS, timeout)
+        if found.id != to:
+            raise OperationalError(f"{found.id!r} leads, and not {to!r}: is that a read replica?")
 
 
 def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:

@@ -36,7 +36,11 @@ def connection(
     made = connect(server.url)
     if request.param == "taken for old":
         # Other connections of the process share the database, also those of later tests.
-        monkeypatch.setattr(made.session.database, "capabilities", Capabilities((9, 4, 5)))
+        monkeypatch.setattr(
+            made.session.database,
+            "capabilities",
+            Capabilities((9, 4, 5), next_listing=float("inf")),
+        )
     return made
 
 

@@ -201,7 +201,7 @@ def session(schema: Schema | None = None, **given: Any) -> EngineSession:
     }
     options.update(given)
     made = pyrqlite.connect(autocommit=True, **options).session
-    made.database.capabilities = Capabilities((10, 2, 7), (3, 53, 0), "UTF-8")
+    made.database.capabilities = Capabilities((10, 2, 7), (3, 53, 0), next_listing=float("inf"))
     made.cluster.next_update = float("inf")
     made.database.schema_cache.put(schema)
     made.database.idempotency_keys.set_generation(1)  # as after a first write

@@ -41,8 +41,11 @@ def read_copy(
     """Return the rows after a key, or the first ones if it is empty. The limits and errors are those of a page."""
     packing = EXACT
     while True:
-        query = _query(table, after, pages.packing_for(session, packing))
+        sent = pages.packing_for(session, packing)
+        query = _query(table, after, sent)
         head, [result] = yield from pages.read_with_head(session, position, position.seq, [query])
+        if sent != pages.packing_for(session, packing):
+            continue  # only this answer has shown that a node is old
         try:
             rows = sorted(pages.rows_in(result), key=lambda row: row[0])
         except WrongForm:

@@ -159,10 +159,23 @@ class TestOneNode:
 
 
 class TestStepDown:
+    MEMBERS = Reply(200, b'{"nodes": [{"id": "3", "voter": true}, {"id": "4", "voter": false}]}')
+
+    def test_to_a_read_replica(self) -> None:
+        error = failure(_operations.step_down(session(), "4", True, None), self.MEMBERS)
+        assert type(error) is ProgrammingError
+        assert "read replica" in str(error)
+
+    def test_user_who_may_not_list_nodes(self) -> None:
+        replies = Reply(401), OK, Reply(200, b'{"id": "3"}')
+        Nodes(*replies).play(_operations.step_down(session(), "3", True, None))
+        with pytest.raises(OperationalError, match="'3' leads, and not '4'"):
+            Nodes(*replies).play(_operations.step_down(session(), "4", True, None))
+
     def test_request(self) -> None:
-        nodes = Nodes(redirect("http://b:1/leader?timeout=30s&wait&redirect"), OK)
+        nodes = Nodes(self.MEMBERS, redirect("http://b:1/leader?timeout=30s&wait&redirect"), OK)
         nodes.play(_operations.step_down(session(), "3", True, None))
-        first, second = nodes.sent
+        _, first, second = nodes.sent
         assert first.request == second.request
         assert second.host == "b"
         assert (second.request.method, second.request.target, second.request.body) == (
@@ -181,7 +194,11 @@ class TestStepDown:
         ],
     )
     def test_refusals(self, said: bytes, kind: type[Error], text: str) -> None:
-        error = failure(_operations.step_down(session(), "x", True, None), Reply(500, said))
+        with pytest.raises(Error) as raised:
+            Nodes(self.MEMBERS, Reply(500, said)).play(
+                _operations.step_down(session(), "x", True, None)
+            )
+        error = raised.value
         assert type(error) is kind
         assert text in str(error)
         assert (error.http_status, error.node) == (500, "http://a:4001")

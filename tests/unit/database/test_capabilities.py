@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from pyrqlite import NotSupportedError
+from pyrqlite._database.node_versions import list_versions
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
-from pyrqlite._transport.io import Request
+from pyrqlite._transport.io import NotSent, Request, Response, SendAll, SendResult
 from pyrqlite.node import Node
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Nodes, Reply, Sent, options_of, session
+from tests.unit.nodes import Nodes, Reply, Sent, failed_request, options_of, session
 
 
 @pytest.fixture
@@ -62,3 +64,49 @@ def test_too_old(new: EngineSession) -> None:
         read(new, "v8.30.5")
     with pytest.raises(NotSupportedError):
         Nodes().run(execute(new, "INSERT INTO t VALUES (?)", [b"a"], options_of(new)))
+
+
+def test_linearizable_read_after_a_node_has_joined() -> None:
+    made, nodes = session(), Nodes(failed_request("index 9: timeout waiting for fsm"), LocalNode())
+    outcome = nodes.play(execute(made, "SELECT 1", (), options_of(made, level="linearizable")))
+    first, second = (sent.request.parameters for sent in nodes.sent)
+    assert outcome.rows == [(1,)]
+    assert (first["linearizable_timeout"], second["level"]) == ("500ms", "strong")
+
+
+def test_old_leader_behind_a_new_node_that_forwards(new: EngineSession) -> None:
+    def requests(leader: str, sqlite: str) -> list[str]:
+        def tamper(sql: str, result: dict[str, Any]) -> dict[str, Any]:
+            return {"values": [[sqlite, "UTF-8", None]]} if sql == CAPABILITIES_QUERY else result
+
+        def answer(node: Node, request: Request) -> Reply:
+            headers = {"x-rqlite-version": "v10.2.7", "x-rqlite-served-by": leader}
+            return replace(LocalNode(tamper=tamper)(node, request), headers=headers)
+
+        nodes = Nodes(*[answer] * 5)
+        nodes.run(execute(new, "SELECT 0.1 + 0.2", (), options_of(new)))
+        return [sent.statements[0] for sent in nodes.sent]
+
+    new.cluster.nodes.set_proxy(new.cluster.nodes.seeds[0], None)
+    assert len(requests("a", "3.53.2")) == len(requests("a", "3.53.2")) == 1
+    fast, asked, slow = requests("b", "3.51.2")
+    assert ("printf" in fast, asked, "printf" in slow) == (False, CAPABILITIES_QUERY, True)
+
+
+def test_versions_without_the_permission_status() -> None:
+    made = session(host="a,b")
+
+    def oldest(**versions: str) -> tuple[int, ...] | None:
+        def refuse(step: SendAll) -> list[SendResult]:
+            outcomes = {
+                host: Response(401, {"x-rqlite-version": version}, b"", step.sends[0].node)
+                for host, version in versions.items()
+            }
+            asked = (send.node for send in step.sends)
+            return [SendResult(node, outcomes.get(node.host, NotSent()), 0) for node in asked]
+
+        Nodes(together=refuse).play(list_versions(made.database))
+        return made.database.capabilities.rqlite_version
+
+    assert oldest(a="v10.2.7", b="v9.4.5") == oldest(a="v10.2.7") == (9, 4, 5)
+    assert oldest(a="v10.2.7", b="v10.2.7") == (10, 2, 7)

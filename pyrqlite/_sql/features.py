@@ -1,0 +1,73 @@
+"""The SQL that some supported servers lack, with the first rqlite whose SQLite has it.
+
+A list needs no request, so it also serves if the oldest node is down, or behind a load balancer. And it finds a
+function in a trigger or a view, which any SQLite accepts at first.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from pyrqlite._sql import tree
+
+
+class Release(NamedTuple):
+    """The first rqlite with a version of SQLite."""
+
+    rqlite: tuple[int, ...]
+    sqlite: tuple[int, ...]
+
+
+class Feature(NamedTuple):
+    """A part of SQL, and the release that has brought it."""
+
+    since: Release
+    name: str
+
+
+_SQLITE_3_49 = Release((8, 36, 17), (3, 49))
+_SQLITE_3_50 = Release((8, 42, 0), (3, 50))
+_SQLITE_3_51 = Release((9, 3, 7), (3, 51))
+_SQLITE_3_53 = Release((10, 0, 1), (3, 53))
+_FUNCTIONS = {
+    **dict.fromkeys(("if", "fts5_locale", "fts5_get_locale", "fts5_insttoken"), _SQLITE_3_49),
+    **dict.fromkeys(("unistr", "unistr_quote"), _SQLITE_3_50),
+    **dict.fromkeys(("json_array_insert", "jsonb_array_insert"), _SQLITE_3_53),
+}
+_TABLES = dict.fromkeys(("jsonb_each", "jsonb_tree"), _SQLITE_3_51)
+_FTS5_OPTIONS = dict.fromkeys(("locale", "contentless_unindexed"), _SQLITE_3_49)
+_ALTERATIONS = ("ADD CONSTRAINT", "DROP CONSTRAINT", "SET NOT NULL", "DROP NOT NULL")
+_MOST_ARGUMENTS = 127  # before SQLite 3.48
+_KINDS = (tree.Call, tree.Table, tree.Raise)
+
+
+def newest_feature(root: tree.Node, text: str) -> Feature | None:
+    """Return the newest feature in the tree of this text; None if all supported servers can compile it."""
+    inner = (node for node in root.walk(tree.Node) if isinstance(node, _KINDS))
+    found = (_feature_of(node, text) for node in (root, *inner))
+    return max(filter(None, found), default=None)
+
+
+def _feature_of(node: tree.Node, text: str) -> Feature | None:
+    match node:
+        case tree.Call(function) if function in _FUNCTIONS:
+            return Feature(_FUNCTIONS[function], f"{function}()")
+        case tree.Call(function, arguments=arguments):
+            count = len(arguments)
+            if count > _MOST_ARGUMENTS or (function == "iif" and count != 3):
+                return Feature(_SQLITE_3_49, f"{function}() with {count} arguments")
+        case tree.Table(name, tree.Parentheses()) if name.folded in _TABLES:
+            return Feature(_TABLES[name.folded], f"{name.folded}()")
+        case tree.AlterTable(action=action) if action in _ALTERATIONS:
+            return Feature(_SQLITE_3_53, f"ALTER TABLE with {action}")
+        case tree.Maintenance("REINDEX", name) if name and name.folded == "expressions":
+            return Feature(_SQLITE_3_53, "REINDEX EXPRESSIONS")
+        case tree.Raise(message=message):
+            if not isinstance(message, tree.Literal | tree.Reference | None):
+                return Feature(_SQLITE_3_49, "RAISE with an expression")
+        case tree.CreateVirtualTable(module=tree.Name(folded="fts5")):
+            for option, since in _FTS5_OPTIONS.items():
+                if re.search(rf"\b{option}\s*=", text, re.IGNORECASE):
+                    return Feature(since, f"the option {option} of FTS5")
+    return None
