@@ -121,6 +121,9 @@ def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
         return with_origin(error, ProgrammingError(f"the cluster has no node with the id {to!r}"))
     if "cannot step down to the current Leader" in said:
         return with_origin(error, ProgrammingError(f"{to!r} is the leader already"))
+    if "cannot transfer leadership to itself" in said:
+        text = f"{to!r} cannot ask for its own leadership: connect to another node"
+        return with_origin(error, OperationalError(text))
     if "cannot find peer" in said:
         text = "the leader cannot step down: there is no other voter to lead; add one first"
         return with_origin(error, OperationalError(text))

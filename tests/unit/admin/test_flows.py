@@ -189,6 +189,7 @@ class TestStepDown:
         [
             (b"stepdown: node not found in cluster\n", ProgrammingError, "'x'"),
             (b"stepdown: cannot step down to the current Leader\n", ProgrammingError, "already"),
+            (b"stepdown: cannot transfer leadership to itself\n", OperationalError, "another node"),
             (b"stepdown: cannot find peer\n", OperationalError, "no other voter"),
             (b"stepdown: i/o timeout\n", OutcomeUnknownError, "i/o timeout"),
         ],
