@@ -48,10 +48,13 @@ def run(options: argparse.Namespace) -> None:
             other: stack.enter_context(running_system(url, options.before or ROOT)),
         }
         print(f"{server.name}: medians of {options.rounds} rounds of {options.seconds:g} s\n")
-        ratio = "pyrqlite" if options.before else "PostgreSQL"
         theirs = "before" if options.before else f"{other}, two standbys"
-        titles = ["pyrqlite, three nodes", theirs, f"{ratio} is so many times as fast"]
-        print(_line(["", *titles, "Raft entries of each write"]), "|---" * 5 + "|", sep="\n")
+        titles = ["pyrqlite, three nodes", theirs, "which is faster"]
+        print(
+            _line(["what the clients do", *titles, "Raft entries for each write"]),
+            "|---" * 5 + "|",
+            sep="\n",
+        )
         details = [_compare(systems, name, options) for name in options.cases]
         print("", *details, sep="\n")
         for name, system in systems.items():
@@ -88,14 +91,28 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
     for system in systems.values():
         system.end()
     seconds = [[each.seconds for each in rounds] for rounds in samples.values()]
-    ratio = times_faster(*(seconds if options.before else seconds[::-1]))
+    ratio, (winner, loser) = times_faster(*seconds), (each.split()[0] for each in systems)
+    if ratio.median < 1:
+        ratio, winner = times_faster(*seconds[::-1]), loser
     row, (ours, theirs) = ROWS[name], map(_median, samples.values())
-    rates = [f"{_rounded(1 / each.seconds)} {row.unit}/s" for each in (ours, theirs)]
+    # Each of several clients waits for the others too.
+    count = row.case.operations if row.case else row.clients
+    rates = [
+        f"{_rounded(1000 * count * each.seconds)} ms ({_rounded(1 / each.seconds)} {row.unit}/s)"
+        for each in (ours, theirs)
+    ]
     entries = _rounded(ours.entries) if ours.entries else ""
     if options.before and entries:
         entries += f", before {_rounded(theirs.entries)}"
     print(
-        _line([row.title, *rates, f"{ratio.median:.{2 if options.before else 1}f}", entries]),
+        _line(
+            [
+                row.title,
+                *rates,
+                f"{winner}, {ratio.median:.{2 if options.before else 1}f} times",
+                entries,
+            ]
+        ),
         flush=True,
     )
     details = f"{row.title}: the ratio is between {ratio.low:.2f} and {ratio.high:.2f}"

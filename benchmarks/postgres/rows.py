@@ -32,8 +32,12 @@ ROWS = {
         "insert a row, 32 tasks", "inserts", 32, has_tasks=True, single=insert
     ),
     "bulk_insert": TableRow("insert 10,000 rows at once", "rows", case=CASES["bulk_insert"]),
-    "tpcb_1": TableRow("TPC-B (5 statements)", "commits", transaction=tpcb),
-    "tpcb_8": TableRow("TPC-B, 8 threads", "commits", 8, transaction=tpcb),
-    "order_entry_1": TableRow("order entry (43 statements)", "commits", transaction=order_entry),
-    "order_entry_8": TableRow("order entry, 8 threads", "commits", 8, transaction=order_entry),
+    "tpcb_1": TableRow("a bank transfer (TPC-B, 5 statements)", "commits", transaction=tpcb),
+    "tpcb_8": TableRow("a bank transfer, 8 threads", "commits", 8, transaction=tpcb),
+    "order_entry_1": TableRow(
+        "an order of a shop (43 statements)", "commits", transaction=order_entry
+    ),
+    "order_entry_8": TableRow(
+        "an order of a shop, 8 threads", "commits", 8, transaction=order_entry
+    ),
 }

@@ -15,10 +15,10 @@ from tests.transactions.clients import Connect
 
 world = asyncio_is_slow
 
-PAGE = (Path(__file__).parents[2] / "docs" / "transactions.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs" / "limits.md").read_text(encoding="utf-8")
 HEADER, _, *ROWS = (
     [cell.strip(" `") for cell in line.strip("|").split("|")]
-    for line in re.findall(r"^\|.*", PAGE.split("### Anomalies")[1].split("\n## ")[0], re.MULTILINE)
+    for line in re.findall(r"^\|.*", PAGE.split("## Anomalies")[1].split("\n## ")[0], re.MULTILINE)
 )
 TABLE = {row[0]: dict(zip(HEADER[2:], row[2:], strict=True)) for row in ROWS}
 LEVELS = ("SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT")
