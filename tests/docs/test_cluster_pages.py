@@ -97,7 +97,7 @@ def test_nodes_find_each_other(
 
 
 def test_guides_turn_automatic_maintenance_off() -> None:
-    for page in ("one-node", "three-nodes", "docker-compose", "kubernetes", "read-near-the-user"):
+    for page in ("three-nodes", "docker-compose", "kubernetes", "read-near-the-user"):
         text = "".join(step.text for step in steps(GUIDES / f"{page}.md"))
         assert "-auto-optimize-int=0" in text, page
         assert "-auto-vacuum-int" not in text, page

@@ -69,6 +69,7 @@ OTHER_BLOCKS = [
     ("docker-compose.md", "yaml", "test_cluster_pages.py"),
     ("first-steps.md", "py", "test_examples_that_need_more"),
     ("kubernetes.md", "yaml", "test_cluster_pages.py"),
+    ("limits.md", "sql", "not run: a statement before and after the driver splits it"),
     ("load-balancers.md", "cfg", "tests/integration/test_load_balancer.py"),
     ("local-reads.md", "yaml", "not run: needs Docker"),
     ("local-reads.md", "yaml", "not run: needs Kubernetes"),

@@ -27,7 +27,7 @@ def test_opentelemetry_prints_a_span() -> None:
 
 
 def test_the_health_check_ends_at_its_deadline() -> None:
-    program = example("guides/health-checks.md", "def healthy").partition("assert")[0]
+    program = example("guides/production.md", "def healthy").partition("assert")[0]
     names: dict[str, Any] = {}
     with socket.create_server(("127.0.0.1", 0)) as silent:
         exec(program.replace("localhost:4001", f"127.0.0.1:{silent.getsockname()[1]}"), names)
