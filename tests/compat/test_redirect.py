@@ -95,6 +95,7 @@ def test_warnings_if_the_cluster_was_not_used(server: RunningServer) -> None:
     assert "app.db has changed" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_file_with_data_has_to_move_in_first(server: RunningServer) -> None:
     before = make_file("app.db")
     done = run(server.url, sys.executable, "-c", WRITE)

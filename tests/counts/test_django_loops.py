@@ -77,6 +77,7 @@ def skip_duplicate(objects: Any, n: int) -> None:
     [create, save, get_or_create, update_or_create, increment, delete, upsert, skip_duplicate],
 )
 @keys_off_is_slow
+@pytest.mark.slow
 def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int, rows: int) -> None:
     table, done = model._meta.db_table, []
     catalog.create(url, table, rows)

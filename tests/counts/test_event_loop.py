@@ -28,6 +28,7 @@ def _large_table(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("change", ["data = data", "data = '1'", "name = 'new'"])
+@pytest.mark.slow
 def test_each_turn_handles_a_part_of_the_rows(
     url: str, change: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -73,6 +74,7 @@ def test_each_turn_handles_a_part_of_the_rows(
 
 
 @pytest.mark.parametrize("condition", ["", "WHERE maker_id = 1"])
+@pytest.mark.slow
 def test_the_garbage_collector_need_not_visit_the_rows(url: str, condition: str) -> None:
     def tracked() -> int:
         gc.collect()

@@ -38,6 +38,7 @@ print(kept + in_sandbox, tracemalloc.get_traced_memory()[1] - kept)
     ],
     ids=["large rows", "one result", "changed rows", "small rows"],
 )
+@pytest.mark.slow
 def test_after_reading_30_megabytes(url: str, rows: int, sql: str, reads: int) -> None:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(f"""

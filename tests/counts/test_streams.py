@@ -67,6 +67,7 @@ def by_django(url: str, order: str) -> Iterator[str]:
 @pytest.mark.parametrize(
     "read", [by_cursor, by_arrow, by_sqlalchemy, by_sqlite_dialect, by_asyncio, by_django]
 )
+@pytest.mark.slow
 def test_rows_in_memory_and_in_one_answer(
     url: str, read: Reader, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -84,6 +84,7 @@ NAMES = [
 
 # On old servers some of these writes need dry runs. Only the results matter here.
 @pytest.mark.filterwarnings("ignore::pyrqlite.PerformanceWarning")
+@pytest.mark.slow
 def test_keywords_as_names(pair: list[Any]) -> None:
     oracle, driver = pair
     oracle.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a tag)")

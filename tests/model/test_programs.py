@@ -38,6 +38,7 @@ def test_random_programs(checker: Checker, programs: int) -> None:
     expect_no_difference(checker, map(random_program, range(round(programs * SCALE))))
 
 
+@pytest.mark.slow
 def test_small_histories(checker: Checker) -> None:
     expect_no_difference(checker, islice(small_programs(), 0, None, max(1, round(499 / SCALE))))
 

@@ -123,6 +123,7 @@ NAMES = ("old", "counted", "made", "later")
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.slow
 def test_random_migrations(one: Connection, oracle: sqlite3.Connection, seed: int) -> None:
     chance = random.Random(seed)
     statements = [

@@ -80,6 +80,7 @@ class TestInterleaved:
         assert sum(client.conflicts for client in running) >= 5
 
     @pytest.mark.parametrize("seed", SEEDS)
+    @pytest.mark.slow
     def test_is_not_without_assertions(
         self, seed: int, connect: Connect, other: Connection
     ) -> None:

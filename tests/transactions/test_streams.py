@@ -97,6 +97,7 @@ def stream(connection: Connection, query: str, parameters: Any = ()) -> pyrqlite
     return connection.cursor().stream(query, parameters, size=5)
 
 
+@pytest.mark.slow
 def test_rows_and_columns_are_those_of_a_plain_read(one: Connection, other: Connection) -> None:
     def is_paged(connection: Connection, query: str, parameters: Any = ()) -> bool:
         plain, cursor = connection.execute(query, parameters), connection.cursor()
