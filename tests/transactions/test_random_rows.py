@@ -39,8 +39,10 @@ def test_each_row_has_its_own_value(
     connection.commit()
     assert len(told) == count
     assert told == {*query(other, values)} - {(None,)}
-    logged = [each.body for each in sent.requests if each.path in ("/db/execute", "/db/request")]
-    assert logged
+    logged = [
+        each.body or b"" for each in sent.requests if each.path in ("/db/execute", "/db/request")
+    ]
+    assert any(logged)
     assert not any(b"random()" in body or b"randomblob(16" in body for body in logged)
 
 
