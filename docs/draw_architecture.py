@@ -20,11 +20,19 @@ def imported_packages() -> dict[str, set[str]]:
         owner = file.relative_to(DRIVER).parts[0]
         if owner in ("__main__.py", "_cli", "_compat", "sqlite3.py"):  # layers on top
             continue
-        owner = owner if owner.startswith("_") and not owner.endswith(".py") else "public modules"
+        owner = (
+            owner
+            if owner.startswith("_") and not owner.endswith(".py")
+            else "public modules"
+        )
         for node in ast.walk(ast.parse(file.read_text())):
             module = (node.module or "") if isinstance(node, ast.ImportFrom) else ""
             target = module.removeprefix("pyrqlite.").partition(".")[0]
-            if module.startswith("pyrqlite._") and (DRIVER / target).is_dir() and target != owner:
+            if (
+                module.startswith("pyrqlite._")
+                and (DRIVER / target).is_dir()
+                and target != owner
+            ):
                 found[owner].add(target)
     return found
 

@@ -38,7 +38,9 @@ def measure() -> tuple[list[tuple[float, float]], float]:
             connection.execute("INSERT INTO t DEFAULT VALUES")
             writes.append((began, time.monotonic() - start - began))
         [(count,)] = connection.execute("SELECT count(*) FROM t").fetchall()
-    assert count == len(writes), f"{len(writes)} writes were acknowledged, {count} are stored"
+    assert count == len(writes), (
+        f"{len(writes)} writes were acknowledged, {count} are stored"
+    )
     return writes, killed[0]
 
 
@@ -74,7 +76,9 @@ def draw(writes: list[tuple[float, float]], killed: float) -> None:
     for name, spine in axes.spines.items():
         spine.set_visible(name in ("left", "bottom"))
         spine.set_color(gray)
-    figure.savefig(PICTURE, transparent=True, bbox_inches="tight", metadata={"Date": None})
+    figure.savefig(
+        PICTURE, transparent=True, bbox_inches="tight", metadata={"Date": None}
+    )
 
 
 if __name__ == "__main__":

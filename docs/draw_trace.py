@@ -63,7 +63,8 @@ def measure() -> list[Any]:
     [request] = (span for span in spans if span.name == "POST /brighten")
     trace = request.context.trace_id
     return sorted(
-        (span for span in spans if span.context.trace_id == trace), key=lambda span: span.start_time
+        (span for span in spans if span.context.trace_id == trace),
+        key=lambda span: span.start_time,
     )
 
 
@@ -100,7 +101,9 @@ def draw(spans: list[Any]) -> None:
     for name, spine in axes.spines.items():
         spine.set_visible(name == "bottom")
         spine.set_color(gray)
-    figure.savefig(PICTURE, transparent=True, bbox_inches="tight", metadata={"Date": None})
+    figure.savefig(
+        PICTURE, transparent=True, bbox_inches="tight", metadata={"Date": None}
+    )
 
 
 if __name__ == "__main__":
