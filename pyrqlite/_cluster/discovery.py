@@ -14,7 +14,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from pyrqlite._cluster.node_info import NodeInfo, listed_nodes
+from pyrqlite._cluster.node_info import LISTING, NodeInfo, listed_nodes
 from pyrqlite._cluster.node_pool import Member
 from pyrqlite._forks import with_lock
 from pyrqlite._transport.io import (
@@ -41,14 +41,7 @@ _PAUSE = 0.01
 # How far a node's last write may be behind that of another node, and how long a node gets to catch up.
 _LAG_SECONDS, _CATCH_UP_SECONDS = 5.0, 0.2
 STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
-NODES = Request(
-    "GET",
-    "/nodes",
-    None,
-    RequestKind.ADMIN,
-    SECONDS,
-    {"ver": "2", "nonvoters": True, "timeout": "500ms"},
-)
+NODES = Request("GET", "/nodes", None, RequestKind.ADMIN, SECONDS, {**LISTING, "timeout": "500ms"})
 # Only the leader answers it. A follower redirects, after it has asked the leader for its address.
 LEADER_READ = Request(
     "POST", "/db/query", b'["SELECT 1"]', RequestKind.READ, SECONDS, wants_redirect=True

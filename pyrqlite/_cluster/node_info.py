@@ -7,8 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._transport.io import Response
+from pyrqlite._transport.io import Parameters, Response
 from pyrqlite.errors import InternalError
+
+# The parameters of /nodes. Before version 10, rqlite takes another node for down if a connection from its pool is
+# dead. So it is after that node has restarted, or has closed idle connections. Each retry drops one of them.
+LISTING: Parameters = {"ver": "2", "nonvoters": True, "retries": "8"}
 
 
 @dataclass(frozen=True)

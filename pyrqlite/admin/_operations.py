@@ -5,7 +5,14 @@ from __future__ import annotations
 import json
 from typing import Any, TypeVar
 
-from pyrqlite._cluster.node_info import NodeInfo, Readiness, document, listed_nodes, node_info
+from pyrqlite._cluster.node_info import (
+    LISTING,
+    NodeInfo,
+    Readiness,
+    document,
+    listed_nodes,
+    node_info,
+)
 from pyrqlite._cluster.send import send_request, unknown_outcome
 from pyrqlite._database.changes.track import track as track_table
 from pyrqlite._database.changes.track import untrack as untrack_table
@@ -42,7 +49,7 @@ _LISTING_SECONDS = 1.0
 def nodes(session: EngineSession, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
     """Return all nodes, voters or not; each has `wait` seconds to answer the node that lists them."""
     response = yield from _get(
-        session, None, "/nodes", {"ver": "2", "nonvoters": True, "timeout": duration(wait)}, timeout
+        session, None, "/nodes", {**LISTING, "timeout": duration(wait)}, timeout
     )
     return listed_nodes(response)
 

@@ -17,7 +17,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._sql.statement import parse
-from pyrqlite.admin import verify
+from pyrqlite.admin import check, verify
 from tests.replicas.nodes import contents, rows, settle
 from tests.support.rqlited import (
     NodeOptions,
@@ -177,3 +177,23 @@ def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: Rqlit
     assert [name for (name,) in added if not parse(f"SELECT {name}(1)").feature] == []
     modules = "SELECT name FROM pragma_module_list WHERE name NOT GLOB 'pragma_*' AND name NOT GLOB 'json*'"
     assert {*rows(new, modules)} <= {*rows(old, modules)}
+
+
+@pytest.mark.parametrize("asker", ["check", "nodes", "write"])
+def test_a_restarted_node_is_not_taken_for_down(
+    rqlited_binary: Path, cluster: RqlitedCluster, asker: str
+) -> None:
+    leader = cluster.leader()
+    leader.send("GET", "/nodes")  # the old node keeps these connections
+    upgrade(cluster.followers()[0], rqlited_binary)
+    if asker == "check":
+        assert "down" not in {each.kind for each in check(leader.url, trials=False).findings}
+        return
+    with closing(connect(cluster.urls)) as connection:
+        if asker == "nodes":
+            assert all(node.reachable for node in connection.admin.nodes())
+        else:
+            capabilities = connection.session.database.capabilities
+            capabilities.next_listing = 0.0
+            connection.execute("DELETE FROM item")
+            assert capabilities.is_mixed

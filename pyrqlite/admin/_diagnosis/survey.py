@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pyrqlite._cluster.discovery import LEADER_READ, MOST_KNOWN
-from pyrqlite._cluster.node_info import NodeInfo, document, listed_nodes
+from pyrqlite._cluster.node_info import LISTING, NodeInfo, document, listed_nodes
 from pyrqlite._protocol.endpoints import QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.errors import http_error
 from pyrqlite._protocol.messages import Item, Result, dumps, parse_answer
@@ -188,7 +188,7 @@ def take_survey(connection: Connection, wait: float) -> Survey:
 def _find_nodes(survey: Survey) -> None:
     """Learn the members from the user's addresses, and find an address for each of them."""
     seeds = survey.connection.options.nodes()
-    listing = _get("/nodes", {"ver": "2", "nonvoters": True, "timeout": duration(survey.wait / 2)})
+    listing = _get("/nodes", {**LISTING, "timeout": duration(survey.wait / 2)})
     named: list[Examined] = []
     lists: list[tuple[bool, list[NodeInfo]]] = []
     for seed, (status, ping, listed) in survey.ask_each(seeds, [_STATUS, _PING, listing]):
