@@ -69,7 +69,9 @@ def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:
             return f"{needs}, and one runs {version_text(oldest)}: upgrade all nodes first"
         if (capabilities.sqlite_version or sqlite) < sqlite:
             return f"{needs}, and one has an older SQLite: upgrade all nodes first"
-        if capabilities.unknown_nodes:
+        # An application has to survive the loss of a node. Only the newest DDL waits for one that may be old.
+        is_newest = oldest is None or oldest[0] == rqlite[0]
+        if capabilities.unknown_nodes and is_newest and not statement.is_dml:
             node = min(capabilities.unknown_nodes)
             return f"{needs}, and the node {node} does not tell its version: start it, or remove it"
     if capabilities.is_mixed and isinstance(statement.tree, tree.Unknown):

@@ -63,9 +63,10 @@ def _feature_of(node: tree.Node, text: str) -> Feature | None:
             return Feature(_SQLITE_3_53, f"ALTER TABLE with {action}")
         case tree.Maintenance("REINDEX", name) if name and name.folded == "expressions":
             return Feature(_SQLITE_3_53, "REINDEX EXPRESSIONS")
-        case tree.Raise(message=message):
-            if not isinstance(message, tree.Literal | tree.Reference | None):
-                return Feature(_SQLITE_3_49, "RAISE with an expression")
+        case tree.CreateTrigger() if any(target.alias for target in node.walk(tree.Target)):
+            return Feature(_SQLITE_3_53, "AS after the table that a trigger writes")
+        case tree.Raise() if not isinstance(node.message, tree.Literal | tree.Reference | None):
+            return Feature(_SQLITE_3_49, "RAISE with an expression")
         case tree.CreateVirtualTable(module=tree.Name(folded="fts5")):
             for option, since in _FTS5_OPTIONS.items():
                 if re.search(rf"\b{option}\s*=", text, re.IGNORECASE):

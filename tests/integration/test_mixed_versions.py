@@ -62,6 +62,9 @@ def cluster(embedded_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterato
         ("ALTER TABLE t ADD CONSTRAINT c CHECK (x > 0)", (10, 0, 1)),
         ("ALTER TABLE t ADD CHECK (x > 0)", (10, 0, 1)),
         ("ALTER TABLE t DROP CONSTRAINT c", (10, 0, 1)),
+        ("CREATE TRIGGER g DELETE ON t BEGIN UPDATE u AS v SET a = v.b; END", (10, 0, 1)),
+        ("CREATE TRIGGER g DELETE ON t BEGIN UPDATE u SET a = 1 FROM t AS v; END", None),
+        ("UPDATE u AS v SET a = v.b", None),
         ("REINDEX EXPRESSIONS", (10, 0, 1)),
         ("CREATE VIEW v AS SELECT if(1, 2), JSON_ARRAY_INSERT(doc, '$[0]', 1) FROM t", (10, 0, 1)),
         ("DELETE FROM t WHERE id IN (SELECT value FROM jsonb_each(?))", (9, 3, 7)),
@@ -129,6 +132,15 @@ def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
     with pytest.raises(NotSupportedError, match="node other does not tell its version"):
         cluster.connection.execute(NEW_DDL)
     assert not cluster.is_fast()
+
+
+def test_a_node_that_is_down_stops_no_application(cluster: Cluster) -> None:
+    connection = cluster.connection
+    connection.session.database.capabilities.record_nodes({"1": NEW})
+    cluster.becomes(DOWN)
+    connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', if(x, 1, 2))")
+    connection.execute("CREATE TRIGGER g DELETE ON t BEGIN SELECT RAISE(ABORT, 'a' || 1); END")
+    assert connection.execute("SELECT doc FROM t").fetchall() == [("[1]",)]
 
 
 def test_one_warning_for_texts_of_floats(cluster: Cluster) -> None:
