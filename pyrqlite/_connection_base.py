@@ -93,7 +93,8 @@ class BaseConnection(Generic[R]):
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
         self._session = self._new_session()
         self._has_file = self._session.database.local is not None
-        self._session.see_writes(of_machine=True)
+        if self._has_file:
+            self._session.see_writes(of_machine=True)
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> EngineSession:
@@ -299,7 +300,8 @@ class BaseConnection(Generic[R]):
         return session
 
     def __del__(self) -> None:
-        self._warn_if_dropped()
+        if self._session is not None:
+            self._warn_if_dropped()
 
     def _warn_if_dropped(self) -> None:
         """Warn once if the program drops the connection, or ends, before the commit of its writes."""
