@@ -218,10 +218,10 @@ def test_settings(connection: sqlite3.Connection) -> None:
         connection.execute("PRAGMA user_version = 1")
 
 
-def test_a_copy_of_no_rows_needs_no_random_default(connection: sqlite3.Connection) -> None:
+def test_a_copy_gives_each_row_its_random_default(connection: sqlite3.Connection) -> None:
     connection.execute("CREATE TABLE made (id DEFAULT (hex(randomblob(9))), a)")
     copy = "INSERT INTO made (a) SELECT a FROM t ORDER BY id LIMIT 500;"
     assert connection.execute(copy).rowcount == 0
     connection.execute("INSERT INTO t VALUES (1, 'x'), (2, 'y')")
-    with pytest.raises(NotSupportedError, match="random DEFAULT"):
-        connection.execute(copy)
+    connection.execute(copy)
+    assert connection.execute("SELECT count(DISTINCT id) FROM made").fetchone() == (2,)

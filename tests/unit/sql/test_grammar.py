@@ -273,6 +273,9 @@ def statements_in(path: Path) -> Iterator[str]:
 
 
 def test_the_sql_of_all_tests(oracle: Syntaqlite) -> None:
-    found = {sql for path in Path(__file__).parents[2].rglob("*.py") for sql in statements_in(path)}
+    # Not the sources of other projects, which their suites download.
+    root = Path(__file__).parents[2]
+    own = (path for path in root.rglob("*.py") if ".cache" not in path.relative_to(root).parts)
+    found = {sql for path in own for sql in statements_in(path)}
     # Some PRAGMAs change the whole process as soon as SQLite reads them.
     assert sum(compare(sql, oracle) for sql in sorted(found) if "PRAGMA" not in sql) > 2000
