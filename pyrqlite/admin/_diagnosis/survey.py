@@ -308,12 +308,12 @@ def _definitions_in(results: Sequence[Result]) -> frozenset[tuple[str, str]]:
 
 def _let_catch_up(survey: Survey) -> None:
     """Ask again while a node is behind or has other definitions: it may only be a moment late."""
-    leader, nodes = survey.leader, [node for node in survey.examined if node.store]
+    leader, nodes = survey.leader, survey.examined
     goal = leader.position if leader else (0, 0)
     requests = (_STATUS, sql_request(OWN_DATA, [_DEFINITIONS]))
     deadline, pause = time.monotonic() + survey.wait, 0.02
     while True:
-        for node in nodes:
+        for node in (each for each in nodes if each.store):  # the others do not tell their position
             node.lag = max(0, goal[0] - node.position[0], goal[1] - node.position[1])
         is_settled = not any(node.lag for node in nodes) and len(distinct_definitions(nodes)) < 2
         left = deadline - time.monotonic()

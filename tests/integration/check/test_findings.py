@@ -13,6 +13,7 @@ import pytest
 
 from pyrqlite._cli import main
 from pyrqlite.admin import check
+from pyrqlite.admin._diagnosis import survey
 from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.check.staged import Stage, kinds, post
 from tests.support.rqlited import free_port
@@ -157,3 +158,20 @@ def test_permissions(stage: Stage, tmp_path: Path) -> None:
     assert (kinds(reader), reader.tried) == ({"read-only": False, "voters": False}, ())
     assert kinds(check(url, user="probe", password="p")) == {"login": True}
     assert kinds(check(url, user="app", password="wrong")) == {"login": True}
+
+
+def test_late_definitions_without_the_permission_status(
+    stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "users").write_text('[{"username": "*", "perms": ["query", "execute"]}]')
+    first, late = (stage.add(auth=str(tmp_path / "users")).server.url for _ in range(2))
+    post(first, "/db/execute", ["CREATE TABLE t (a)"])
+    examine = survey._examine
+
+    def examine_too_early(found: survey.Survey) -> None:
+        examine(found)
+        post(late, "/db/execute", ["CREATE TABLE t (a)"])
+
+    monkeypatch.setattr(survey, "_examine", examine_too_early)
+    both = f"{first},{late.removeprefix('http://')}"
+    assert kinds(check(both, trials=False)) == {"status": False}
