@@ -417,8 +417,8 @@ class _ClientRun:
             return (yield from self._as_one(lambda: self._write_each(write, rows, sandbox)))
         source = yield from self._source_on_server(write, rows, placement)
         found: _Fetched = []
-        for row in rows if source is None and (schema is not None or write.calls_state) else ():
-            found += yield from self._fetch(write, [*row], placement, schema, False)
+        if rows and source is None:
+            found = yield from self._fetch(write, [*rows[0]], placement, schema, False)
         if session.transaction is not None:
             session.transaction.join(sandbox)
         is_many = schema is None and len(rows) > 1

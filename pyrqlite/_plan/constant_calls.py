@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from pyrqlite._sql import tree
-
-_IN_CLIENT = ("json_each", "json_tree")  # the virtual tables that need no server
+from pyrqlite._sql.functions import JSON_TABLES
 
 
 def constant_calls(
@@ -18,7 +17,7 @@ def constant_calls(
     """
     parts: list[tuple[tree.Node | None, bool]] = [
         *((each.where, False) for each in root.walk(tree.Select)),
-        *((each.arguments, each.name.folded not in _IN_CLIENT) for each in root.walk(tree.Table)),
+        *((each.arguments, each.name.folded not in JSON_TABLES) for each in root.walk(tree.Table)),
         *((each.pattern, True) for each in root.walk(tree.Like) if each.operator == "MATCH"),
     ]
     found = {

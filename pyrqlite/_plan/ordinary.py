@@ -10,7 +10,7 @@ from pyrqlite._plan.access import Access
 from pyrqlite._plan.clauses import has_subquery, uses_implicit_rowid
 from pyrqlite._plan.footprint import reach
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import Source, sources_of
+from pyrqlite._sql.functions import JSON_TABLES, Source, sources_of
 from pyrqlite._sql.pragma import shows_connection
 from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import Statement
@@ -27,8 +27,6 @@ _ORDINARY_NODES = frozenset({
 })
 # fmt: on
 _ORDINARY_JOINS = frozenset({",", "CROSS", "INNER", "LEFT", "OUTER", "JOIN"})
-# These table-valued functions read only their arguments.
-_PURE_TABLES = ("json_each", "json_tree")
 _VOLATILE = Source.CLOCK | Source.RANDOM | Source.STATE
 
 
@@ -46,7 +44,7 @@ def _is_ordinary_part(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
         case tree.Table(name=name) | tree.Target(name=name):
             table = schema.table(name.folded)
             if table is None or name.folded.startswith("sqlite_"):
-                return name.folded in _PURE_TABLES
+                return name.folded in JSON_TABLES
             if table.kind == "virtual":
                 return isinstance(root, tree.Insert)
             return table.kind == "table" and not uses_implicit_rowid(root, table)

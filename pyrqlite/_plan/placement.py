@@ -11,6 +11,7 @@ from typing import Protocol
 
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import JSON_TABLES
 from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.schema import Schema, Table, View
 from pyrqlite._sql.statement import Statement
@@ -114,7 +115,7 @@ class Placement:
             elif name in _CATALOGS and database in (None, "main"):
                 self.catalogs.add(table)
                 self.shows_schema = True
-            elif table.arguments is None or name in self.objects.temporary or database != TEMP:
+            elif table.arguments is None or name not in JSON_TABLES:
                 self._use(table, table.name, is_common=name in common)
 
     def _use(

@@ -32,11 +32,11 @@ from pyrqlite._plan.terms import (
     without_parentheses,
 )
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import JSON_TABLES
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.splice import Edit, splice
 
-_TABLE_FUNCTIONS = ("json_each", "json_tree")
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
 # The reason for a dry run that a split of the write can save.
 ORDER_OF_ROWS = "its effect may depend on the order of rows"
@@ -243,7 +243,7 @@ class Scans:
             self.all += inner.all
             self.depends_on_order |= inner.depends_on_order
             return opaque
-        if name not in self._schema.tables and name in (*self._common, *_TABLE_FUNCTIONS):
+        if name not in self._schema.tables and name in (*self._common, *JSON_TABLES):
             return opaque
         scan = Scan(self._layout(name))
         if name in self._common:  # either may be meant

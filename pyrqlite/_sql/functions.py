@@ -49,6 +49,8 @@ DATE_FUNCTIONS: Mapping[str, slice] = {
     "strftime": slice(1, 2),
     "timediff": slice(0, 2),
 }
+# The table-valued functions that read only their arguments, and that each SQLite has.
+JSON_TABLES = ("json_each", "json_tree")
 # Functions of well-known extensions, which rqlite can load. The driver cannot compute their values.
 EXTENSION_RANDOMS = frozenset({"uuid", "uuid4", "uuid7", "gen_random_uuid"})
 EXTENSION_CLOCKS = frozenset({"now", "time_now", "time_since", "time_until"})

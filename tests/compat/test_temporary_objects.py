@@ -169,7 +169,7 @@ def test_private_statements_send_nothing(connection: sqlite3.Connection) -> None
     sent = counting(connection)
     connection.executescript(PICKED)
     with connection:
-        connection.execute("UPDATE picked SET n = n + 1")
+        connection.execute("UPDATE picked SET n = n + value FROM json_each('[1]')")
     assert connection.execute("SELECT sum(n) FROM picked").fetchone() == (5,)
     assert sent.paths == []
 
