@@ -275,6 +275,11 @@ class TestLoops:
 ONE_REQUEST = "exactly_once=false"
 
 
+def know_versions(connection: AsyncConnection) -> None:
+    """Keep the first write from listing the nodes: a scripted server has no answer for that."""
+    connection.session.database.capabilities.next_listing = float("inf")
+
+
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
         served = answer(b'{"results":[{},{},{},{}]}')  # all but one are the driver's own
@@ -390,6 +395,7 @@ class TestEnds:
             connection = await aio.connect(url, autocommit=True)
             reading = asyncio.ensure_future(connection.execute("SELECT 1"))
             writing = await aio.connect(url, autocommit=True)
+            know_versions(writing)
             write = asyncio.ensure_future(writing.execute("REINDEX"))
             await asyncio.sleep(0.1)
             await connection.close()
@@ -408,6 +414,7 @@ class TestEnds:
 
         async def main(url: str) -> None:
             async with aio.connect(url, autocommit=True) as connection:
+                know_versions(connection)
                 await connection.execute("REINDEX")
                 server.wait_closed(0)  # it blocks the loop
                 await connection.execute("REINDEX")
