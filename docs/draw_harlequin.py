@@ -7,9 +7,8 @@ import re
 from contextlib import closing
 from pathlib import Path
 
-from harlequin import Harlequin
-
 import pyrqlite
+from harlequin import Harlequin
 from pyrqlite.harlequin import RqliteAdapter
 from pyrqlite.local_cluster import LocalCluster
 

@@ -75,6 +75,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_program_and_its_children(server: RunningServer) -> None:
     Path("program.py").write_text(PROGRAM)
     done = run(

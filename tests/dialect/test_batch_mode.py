@@ -82,6 +82,7 @@ REFERENCES = {
 
 
 @pytest.mark.parametrize("kind", REFERENCES)
+@pytest.mark.slow
 def test_rows_that_refer_are_kept(run: Run, kind: str) -> None:
     def work(connection: Connection) -> None:
         execute(connection, REFERENCES[kind])

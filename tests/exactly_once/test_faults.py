@@ -27,6 +27,9 @@ from tests.exactly_once.proxy import (
     forward,
     reset,
 )
+from tests.support.worlds import asyncio_is_slow
+
+world = asyncio_is_slow
 
 QUICK = (drop_request, drop_answer, reset, cut_answer, bad_gateway)
 DELAYS = (delay_answer, delay_request)

@@ -104,6 +104,7 @@ def told(connection: Connection) -> OutcomeUnknownError | None:
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "exactly_once"])
 @pytest.mark.parametrize("work", WORKS)
+@pytest.mark.slow
 def test_every_point(work: str, exactly_once: bool) -> None:
     with closing(connect(exactly_once=exactly_once)) as connection:
         for _ in range(2):  # what is asked once is known then

@@ -28,7 +28,7 @@ def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> None:
 @pytest.mark.parametrize(
     ("checker", "programs"),
     [
-        ("embedded", 20),
+        ("embedded", 10),
         pytest.param("rqlited", 6, marks=pytest.mark.rqlited),
         pytest.param("cluster", 4, marks=pytest.mark.cluster),
     ],

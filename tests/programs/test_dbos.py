@@ -10,6 +10,7 @@ pytest.importorskip("dbos")
 PROGRAM = "DBOS"
 
 
+@pytest.mark.slow
 def test_workflow(program: Program) -> None:
     first = program.start()
     first.wait_for("packing tea")

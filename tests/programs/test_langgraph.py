@@ -14,6 +14,7 @@ pytest.importorskip("langgraph.checkpoint.sqlite")
 PROGRAM = "LangGraph"
 
 
+@pytest.mark.slow
 def test_agent(program: Program) -> None:
     first = program.start()
     first.wait_for("speaking")

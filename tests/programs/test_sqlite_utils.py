@@ -11,6 +11,7 @@ pytest.importorskip("sqlite_utils")
 PROGRAM = "Without a change"
 
 
+@pytest.mark.slow
 def test_rows(program: Program) -> None:
     program.start().finish()
     load = f"{program.command.partition(' -- ')[0]} -- python {SCENARIOS}/load_stars.py"

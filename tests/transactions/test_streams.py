@@ -19,9 +19,11 @@ from pyrqlite._transport.io import AnswerLost, Request, Response
 from pyrqlite.node import Node
 from tests.counts.meter import measure
 from tests.support.servers import ClusterFactory
-from tests.support.worlds import ASYNCIO, SYNC, replace_transport
+from tests.support.worlds import ASYNCIO, SYNC, asyncio_is_slow, replace_transport
 from tests.transactions.clients import Connect
 from tests.transactions.conftest import TABLES
+
+world = asyncio_is_slow
 
 DATA = """
 WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40)

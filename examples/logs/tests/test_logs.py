@@ -241,6 +241,7 @@ def test_two_collectors_with_the_same_keys(tmp_path: Path, monkeypatch: pytest.M
 
 
 @pytest.mark.usefixtures("patient")
+@pytest.mark.slow
 def test_old_days_are_dropped_while_lines_arrive(tmp_path: Path) -> None:
     async def main() -> None:
         async with Store(f":memory:{tmp_path}") as store:
@@ -308,6 +309,7 @@ def test_tls(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("patient")
+@pytest.mark.slow
 def test_full_spool(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """TCP senders wait until there is room. UDP senders cannot, so their lines are counted."""
     line = b"x" * 99 + b"\n"
