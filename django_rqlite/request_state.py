@@ -213,6 +213,10 @@ class _RecordedStream:
         self._record = SpooledTemporaryFile(settings.FILE_UPLOAD_MAX_MEMORY_SIZE)  # noqa: SIM115
         self.seek, self.tell = self._record.seek, self._record.tell
 
+    def seekable(self) -> bool:
+        """Return False: it does not know its end. Django 6.1 asks before it measures a body."""
+        return False
+
     def read(self, size: int | None = -1, /) -> bytes:
         return self._continued(self._record.read(-1 if size is None else size), size, "read")
 
