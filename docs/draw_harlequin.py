@@ -7,8 +7,9 @@ import re
 from contextlib import closing
 from pathlib import Path
 
-import pyrqlite
 from harlequin import Harlequin
+
+import pyrqlite
 from pyrqlite.harlequin import RqliteAdapter
 from pyrqlite.local_cluster import LocalCluster
 

@@ -12,13 +12,14 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
-import pyrqlite
 from fastapi import FastAPI
 from fastapi.testclient import TestClient
 from opentelemetry.instrumentation.fastapi import FastAPIInstrumentor
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
 from pyrqlite.opentelemetry import PyrqliteInstrumentor
 
