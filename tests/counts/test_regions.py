@@ -48,7 +48,7 @@ def round_trips(cost: Cost) -> int:
 def test_a_checkout(
     url: str, options: dict[str, Any], expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", math.inf)
+    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e6)
     monkeypatch.setattr(node_file, "_MOST_SECONDS", math.inf)
     monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(local_read, "_PAUSE_SECONDS", 0.0)

@@ -122,8 +122,8 @@ class TestFailingColumns:
 
 
 class TestWrites:
-    """Writes whose effect depends on the plan: they do what they do with every client, and no commit may
-    depend on it."""
+    """Writes whose effect depends on the plan. A transaction splits them; else they do what they do with every
+    client."""
 
     FROM = f"UPDATE last SET source = t.id FROM t WHERE {FILTER}"
     SELECT = f"INSERT INTO copied(source) SELECT id FROM t WHERE {FILTER}"
@@ -139,7 +139,6 @@ class TestWrites:
     )
 
     @CASES
-    @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
     def test_transactions_are_kept(
         self, planned: RqlitedCluster, write: str, look: str, table: str
     ) -> None:
@@ -150,12 +149,17 @@ class TestWrites:
         fate = run(planned, body)
         assert len(fate.acknowledged) == 5
         assert fate.kept
-        assert differing_tables(planned) == {table}
+        assert differing_tables(planned) == set()
 
     @CASES
     def test_warned_of(self, planned: RqlitedCluster, write: str, look: str, table: str) -> None:
-        with connected(planned) as connection, pytest.warns(pyrqlite.DeterminismWarning):
+        with (
+            connected(planned, autocommit=True) as connection,
+            pytest.warns(pyrqlite.DeterminismWarning),
+        ):
             connection.execute(write)
+        settle(planned)
+        assert table in differing_tables(planned)
 
 
 class TestTies:
@@ -187,8 +191,8 @@ class TestTies:
 
 
 class TestSteps:
-    """An UPDATE that moves keys row by row through a unique index fails in another order of the rows. No driver can
-    cure that: the node with the other plan drops the transaction, as it does with every client."""
+    """An UPDATE that moves keys row by row through a unique index fails in another order of the rows. Unless it is
+    split, the node with the other plan drops the transaction, as it does with every client."""
 
     MOVE = "UPDATE u SET k = k + 3 WHERE a = 1 AND b BETWEEN 60 AND 90"
 
@@ -210,9 +214,17 @@ class TestSteps:
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
     def test_such_a_step_is_lost_on_one_node(self, stepwise: RqlitedCluster) -> None:
-        fate = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
+        def body(connection: Connection) -> None:
+            with connection.pipeline():
+                connection.execute(self.MOVE)
+
+        fate = run(stepwise, body, count=1)
         assert fate.acknowledged == {0}
         assert sorted(fate.after, key=len) == [set(), {0}, {0}]
+
+    def test_a_split_step_is_kept(self, stepwise: RqlitedCluster) -> None:
+        fate = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
+        assert fate.after == [{0}] * 3
 
     def test_values_of_their_own_are_kept(self, stepwise: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
