@@ -73,6 +73,9 @@ class Fuzzer:
                 self.migrate()
             else:
                 self.random.choices([*actions], [*actions.values()])[0]()
+        while not self.counts["restores"]:  # chance may leave them out of a short run
+            self.write_outside()
+            self.restore()
         self.compare()
         self.counts["compared downloads"] = len(self.replica.downloads)
 
