@@ -36,7 +36,8 @@ class Chain(NamedTuple):
 
     def items(self, transactions: Iterable[Sequence[Item]]) -> list[Item]:
         """Return the request for these transactions. Their statements return no rows."""
-        end = f"\n; {self.set_mark}"  # a statement may end with a comment
+        # A statement may end with a comment. Else the line break must not be a part of it: an index stores that.
+        end = f";\n; {self.set_mark}"
         chained = [*self.before]
         for items in transactions:
             start = self.begin

@@ -237,3 +237,17 @@ def test_they_are_not_turned_on_inside_of_a_transaction(url: str, before: str) -
     ):
         for sql in [*steps, "SELECT * FROM child"]:
             assert answer(ours, sql) == answer(oracle, sql), sql
+
+
+def test_an_index_keeps_its_text(url: str) -> None:
+    index = "CREATE INDEX by_name ON written (name)"
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(
+            "CREATE TABLE owner (id PRIMARY KEY); CREATE TABLE written (name REFERENCES owner)"
+        )
+        connection.execute("PRAGMA foreign_keys = OFF")
+        connection.execute("INSERT INTO written VALUES ('nobody')")
+        connection.execute(index)
+        connection.commit()
+        stored = connection.execute("SELECT sql FROM sqlite_schema WHERE name = 'by_name'")
+        assert stored.fetchall() == [(index,)]
