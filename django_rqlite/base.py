@@ -6,7 +6,7 @@ import json
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -32,7 +32,7 @@ from django_rqlite.operations import DatabaseOperations
 from django_rqlite.own_blocks import OwnBlock, own_block
 from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
-from django_rqlite.trials import usable_functions
+from django_rqlite.trials import UsableFunctions
 from django_rqlite.validation import DatabaseValidation
 from pyrqlite.errors import hides_locals
 from pyrqlite.row import RowFactory
@@ -124,27 +124,31 @@ class Server:
     """The version of a server's SQLite, its usable functions in lower case, and if it enforces foreign keys."""
 
     version: tuple[int, ...]
-    functions: frozenset[str]
+    functions: UsableFunctions
     foreign_keys: bool
 
 
 _servers: WeakKeyDictionary[object, Server] = WeakKeyDictionary()
 
 
-def server_of(connection: pyrqlite.Connection) -> Server:
+def server_of(
+    connection: pyrqlite.Connection, connect: Callable[[], pyrqlite.Connection]
+) -> Server:
     """Return what the cluster can do. The first call of a process asks it, and needs autocommit mode."""
     database = connection.session.database
     if database not in _servers:
-        _servers[database] = _load_server(connection)
+        _servers[database] = _load_server(connection, connect)
     return _servers[database]
 
 
-def _load_server(connection: pyrqlite.Connection) -> Server:
+def _load_server(
+    connection: pyrqlite.Connection, connect: Callable[[], pyrqlite.Connection]
+) -> Server:
     version, functions = connection.execute(
         "SELECT sqlite_version(), (SELECT json_group_array(DISTINCT lower(name)) FROM pragma_function_list)"
     ).fetchone()
     (foreign_keys,) = connection.execute("PRAGMA foreign_keys").fetchone()
-    names = usable_functions(connection, json.loads(functions))
+    names = UsableFunctions(json.loads(functions), connect)
     return Server(tuple(map(int, version.split("."))), names, bool(foreign_keys))
 
 
@@ -177,14 +181,15 @@ class DatabaseWrapper(SQLiteWrapper):
     @async_unsafe
     def get_new_connection(self, conn_params: dict[str, Any]) -> pyrqlite.Connection:
         """Open a connection. The first one of a process also asks what the server can do."""
+        connect = partial(pyrqlite.connect, **conn_params, autocommit=True)
         try:
-            connection = pyrqlite.connect(**conn_params, autocommit=True)
+            connection = connect()
         except pyrqlite.InterfaceError as error:
             raise ImproperlyConfigured(f"DATABASES[{self.alias!r}]: {error}") from error
         if str(conn_params.get("target", "")).startswith(":memory:"):
             keep_in_memory(conn_params)
         try:
-            self._server = server_of(connection)
+            self._server = server_of(connection, connect)
         except BaseException:
             connection.close()
             raise

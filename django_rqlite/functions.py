@@ -8,7 +8,7 @@ no hashes, but a node may load extensions that have them.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Container
 from typing import NamedTuple
 
 from django.db.utils import NotSupportedError
@@ -252,21 +252,24 @@ _EXTENSIONS = {
 }
 
 
-def is_available(name: str, functions: Collection[str]) -> bool:
+def is_available(name: str, functions: Container[str]) -> bool:
     """Return whether a server with these functions can run this one: a key of TEMPLATES, or REGEXP."""
     if name == "REGEXP":
         return "regexp" in functions
-    return any(template.needs <= frozenset(functions) for template in TEMPLATES[name])
+    return any(_has_all(functions, template) for template in TEMPLATES[name])
 
 
-def template_of(name: str, functions: Collection[str], *, loops: bool = True) -> str:
+def _has_all(functions: Container[str], template: Template) -> bool:
+    return all(need in functions for need in template.needs)
+
+
+def template_of(name: str, functions: Container[str], *, loops: bool = True) -> str:
     """Return the SQL for a key of TEMPLATES; NotSupportedError if the server lacks what all its templates need.
 
     Without `loops`, all its subqueries are bindings. For REVERSE, use `reverse_without_loop` then.
     """
-    available = frozenset(functions)
     for template in TEMPLATES[name]:
-        if template.needs <= available and (loops or not template.has_loop):
+        if _has_all(functions, template) and (loops or not template.has_loop):
             return template.sql
     raise missing_function(
         name, " or ".join(f"{need}()" for template in TEMPLATES[name] for need in template.needs)

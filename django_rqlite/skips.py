@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Container
 
 import django
 
@@ -147,7 +147,7 @@ _WITHOUT_FOREIGN_KEYS = {
 }
 
 
-def skips(functions: Collection[str], foreign_keys: bool) -> dict[str, set[str]]:
+def skips(functions: Container[str], foreign_keys: bool) -> dict[str, set[str]]:
     """Return the tests to skip on a server that has these functions, and enforces foreign keys or not."""
     lacking = {
         f"{name} needs an extension, which the server has not loaded.": tests

@@ -9,7 +9,8 @@ from __future__ import annotations
 import hashlib
 import math
 import sqlite3
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import closing
 
 import pyrqlite
 
@@ -58,9 +59,24 @@ TRIALS = {
 }
 
 
-def usable_functions(connection: pyrqlite.Connection, listed: Collection[str]) -> frozenset[str]:
-    """Return the functions that a server lists, without those that fail their trial."""
-    return frozenset(listed) - _failing(connection, [name for name in TRIALS if name in listed])
+class UsableFunctions:
+    """The functions that a server lists, without those that fail their trial.
+
+    They are tried when a query first needs one. So a process with a replica can start while no node answers.
+    """
+
+    def __init__(self, listed: Collection[str], connect: Callable[[], pyrqlite.Connection]) -> None:
+        self._listed, self._connect = frozenset(listed), connect
+        self._failing: set[str] | None = None
+
+    def __contains__(self, name: object) -> bool:
+        if name not in self._listed:
+            return False
+        if self._failing is None:
+            # The connection of the query may be in a transaction.
+            with closing(self._connect()) as connection:
+                self._failing = _failing(connection, sorted(self._listed & TRIALS.keys()))
+        return name not in self._failing
 
 
 def _failing(connection: pyrqlite.Connection, names: Sequence[str]) -> set[str]:

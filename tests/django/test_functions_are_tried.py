@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from contextlib import closing
 from typing import Any
 
 import pytest
 
 import pyrqlite.sqlite3
 from django_rqlite.functions import TEMPLATES
-from django_rqlite.trials import TRIALS, usable_functions
+from django_rqlite.trials import TRIALS, UsableFunctions
 
 
 def test_each_function_that_is_needed_has_a_trial() -> None:
@@ -29,7 +28,10 @@ def test_each_function_that_is_needed_has_a_trial() -> None:
     ],
 )
 def test_trial(name: str, count: int, function: Callable[..., Any], is_usable: bool) -> None:
-    with closing(pyrqlite.sqlite3.connect(":memory:")) as connection:
+    def connect() -> pyrqlite.Connection:
+        connection = pyrqlite.sqlite3.connect(":memory:")
         connection.create_function(name, count, function)
-        usable = usable_functions(connection, [name, "sign", "abs"])
-    assert usable == {"sign", "abs", *([name] if is_usable else [])}
+        return connection
+
+    usable = UsableFunctions([name, "sign"], connect)
+    assert (name in usable, "sign" in usable, "cos" in usable) == (is_usable, True, False)

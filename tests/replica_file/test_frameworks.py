@@ -77,7 +77,7 @@ def test_a_page_needs_no_node(tmp_path: Path) -> None:
     def run(*arguments: str | Path) -> list[bytes]:
         return subprocess.check_output([sys.executable, *arguments], cwd=ROOT, timeout=120).split()
 
-    with EmbeddedServer(None, Options(fk=True)) as server:
+    with EmbeddedServer(None, Options(fk=True, extensions=True)) as server:
         url = server.url
         assert run("-c", PROGRAM, url, path, "create") == [b"3", b"3"]
     assert run("-c", PROGRAM, url, path, "read") == [b"3", b"3"]
