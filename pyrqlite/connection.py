@@ -59,7 +59,7 @@ class Connection(BaseConnection[R]):
     As a context manager it commits at the end, or rolls back after an error. It stays open, as in `sqlite3`.
 
     Threads may share it. In autocommit mode, their statements run at the same time. In a transaction, which they
-    then share, they run one after the other.
+    then share, they run one after the other; so they do once it has had a TEMP table.
     """
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
@@ -96,7 +96,7 @@ class Connection(BaseConnection[R]):
         flow = self._with_recovery(session, flow)
         send = session.cluster.transport.send
         try:
-            is_shared = session.mode.autocommit and session.transaction is None
+            is_shared = session.is_shared()
             if logger.isEnabledFor(INFO) or listeners:
                 with self._logged(), nullcontext() if is_shared else self._lock:
                     return run(flow, send)
@@ -121,7 +121,7 @@ class Connection(BaseConnection[R]):
         session = self._session
         if session is None or type(operation) is not str or listeners:
             return None
-        if session.mode.autocommit and session.transaction is None:
+        if session.is_shared():
             return read_at_once(session, operation, parameters, options)
         with self._lock:
             return read_at_once(session, operation, parameters, options)

@@ -110,7 +110,8 @@ class Cursor(BaseCursor[R]):
 
         Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
         """
-        return self._connection.run(self._executescript(sql_script))
+        with self._connection._lock:  # it may make the first TEMP table
+            return self._connection.run(self._executescript(sql_script))
 
 
 class Stream(BaseStream[R]):

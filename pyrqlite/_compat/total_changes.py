@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any, NoReturn
 
-from pyrqlite._cluster.retry_policies import Retries, conflict_retry
-from pyrqlite._database.locks import release_locks
 from pyrqlite._database.schema import current_schema
+from pyrqlite._engine.begin import in_own_transaction
 from pyrqlite._engine.session import EngineSession
 from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._plan.overrides import operations_in
@@ -75,19 +73,13 @@ class TotalChanges:
         if not (yield from self._needs_transaction(session, statement)):
             yield from run()
             return
-        retries, before = Retries(conflict_retry()), replace(session.state)
-        while (yield from retries.next()):
-            try:
-                yield from session.begin().commit_after(run())
-                return
-            except SerializationError as error:
-                session.state = replace(before)
-                retries.failed(error)
-            except Error:
+        try:
+            yield from in_own_transaction(session, lambda _: run())
+        except Error as error:
+            if not isinstance(error, SerializationError):
                 # The statement has counted its rows, but the commit may have failed.
                 session.state.changes = session.state.total_changes = None
-                yield from release_locks(session)
-                raise
+            raise
 
     def _needs_transaction(self, session: EngineSession, statement: Statement) -> Flow[bool]:
         is_alone = session.mode.autocommit and session.transaction is None

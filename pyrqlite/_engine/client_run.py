@@ -19,6 +19,7 @@ from pyrqlite._database.prepare import Rows
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._engine.attach import attach
+from pyrqlite._engine.begin import in_own_transaction
 from pyrqlite._engine.placement import (
     client_cause,
     operations_of,
@@ -27,7 +28,7 @@ from pyrqlite._engine.placement import (
     schema_of,
 )
 from pyrqlite._engine.session import EngineSession
-from pyrqlite._engine.split import in_own_transaction, write_split
+from pyrqlite._engine.split import write_split
 from pyrqlite._plan.constant_calls import constant_calls
 from pyrqlite._plan.counts import NO_ROWID
 from pyrqlite._plan.covers import Layout, NeedsServer, Row

@@ -7,11 +7,8 @@ from contextlib import suppress
 from functools import partial
 from time import monotonic
 
-from pyrqlite._cluster.retry_policies import CONFLICT_ATTEMPTS, Retries, conflict_retry
 from pyrqlite._database import database_name
 from pyrqlite._database.all_nodes import LOGGED_KINDS, admit_write
-from pyrqlite._database.locks import release_locks
-from pyrqlite._database.mode import Isolation
 from pyrqlite._database.prepare import (
     Prepared,
     Rows,
@@ -24,6 +21,7 @@ from pyrqlite._database.read import read, read_plain, writing_query_error
 from pyrqlite._database.schema import current_schema
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import KeysOffError, change_database, write
+from pyrqlite._engine.begin import as_first_statement, in_own_transaction
 from pyrqlite._engine.client_run import execute_anywhere
 from pyrqlite._engine.control import control
 from pyrqlite._engine.session import EngineSession
@@ -33,7 +31,6 @@ from pyrqlite._engine.settings import (
     apply_settings,
     check_settings,
 )
-from pyrqlite._engine.split import in_own_transaction
 from pyrqlite._plan.counts import reads_rowid, writes_internally
 from pyrqlite._plan.determinism.ties import may_choose_rows
 from pyrqlite._plan.plan import WritePlan, plan
@@ -46,14 +43,12 @@ from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite._transaction.foreign_keys import needs_keys_off
 from pyrqlite._transaction.run import execute_in
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transaction.violations import resolve_violation
 from pyrqlite._transaction.write import find_rowid
 from pyrqlite._transport.io import Flow
 from pyrqlite.errors import (
     DatabaseError,
     NotSupportedError,
-    OperationalError,
     ProgrammingError,
     SerializationError,
 )
@@ -158,27 +153,27 @@ def _write_at_once(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Write rows outside of the program's transactions."""
+
+    def in_transaction(attempts: int | None = None) -> Flow[Outcome]:
+        run = partial(execute_in, session, statement=statement, rows=rows, options=options)
+        return in_own_transaction(session, run, is_hidden=True, attempts=attempts)
+
     if session.options.exactly_once and statement.has_returning and not options.queue:
         planned = WritePlan.of(statement, (yield from current_schema(session)))
-        if not (planned.without_returning or planned.returned_row):  # a lost answer would lose rows
-            # Other writers can defeat any transaction, but not a statement that is sent as it is.
+        if not (planned.without_returning or planned.returned_row):
+            # A transaction knows the rows before its commit, so a lost answer does not lose them. Other writers
+            # can defeat any transaction, but not a statement that is sent as it is.
             with suppress(SerializationError):
-                return (
-                    yield from _write_in_transaction(
-                        session, statement, rows, options, _RETURNING_ATTEMPTS
-                    )
-                )
+                return (yield from in_transaction(_RETURNING_ATTEMPTS))
     try:
         return (yield from write(session, statement, rows, options))
     except KeysOffError:
-        attempts = CONFLICT_ATTEMPTS  # only a transaction can do it
+        return (yield from in_transaction())
     except DatabaseError as caught:
         if type(caught) is NotSupportedError and _has_random_rows(session, statement, options):
-            run = partial(execute_in, session, statement=statement, rows=rows, options=options)
-            return (yield from in_own_transaction(session, run))
+            return (yield from in_transaction())
         error = yield from resolve_violation(session, None, statement, caught)
         raise error from error.__cause__
-    return (yield from _write_in_transaction(session, statement, rows, options, attempts))
 
 
 def _has_random_rows(session: EngineSession, statement: Statement, options: CallOptions) -> bool:
@@ -225,7 +220,7 @@ def _in_transaction(
     if transaction is None:
         return None
     flow = execute_in(session, transaction, statement, rows, options)
-    return flow if was_open else _execute_first(session, transaction, flow)
+    return flow if was_open else as_first_statement(session, transaction, flow)
 
 
 def _dispatch(
@@ -313,39 +308,3 @@ def _execute_other(
         query = Query(statement, statement, prepared.values)
         return (yield from read_plain(session, query, options))
     return (yield from change_database(session, prepared, options))
-
-
-def _execute_first(
-    session: EngineSession, transaction: Transaction, flow: Flow[Outcome]
-) -> Flow[Outcome]:
-    """Run the statement that opens a transaction with a level of `sqlite3`. As there, some errors leave none open.
-
-    A program that then creates the missing table does not expect that it has to commit this.
-    """
-    try:
-        return (yield from flow)
-    except (ProgrammingError, OperationalError) as error:
-        is_refused = session.mode.begins_with_lock and not transaction.lock.is_taken
-        if is_refused or isinstance(error, ProgrammingError):
-            transaction.discard()
-            yield from release_locks(session)
-        raise
-
-
-def _write_in_transaction(
-    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, attempts: int
-) -> Flow[Outcome]:
-    """Run a write with RETURNING in a transaction of its own, which returns the rows before it is committed.
-
-    If the answer to the commit is lost, the rows are known.
-    """
-    retries = None  # a policy costs as much as a request, and most writes need none
-    while retries is None or (yield from retries.next()):
-        transaction = Transaction(session, Isolation.SERIALIZABLE)
-        try:
-            flow = execute_in(session, transaction, statement, rows, options)
-            return (yield from transaction.commit_after(flow))
-        except SerializationError as error:
-            retries = retries or Retries(conflict_retry(attempts))
-            retries.failed(error)
-    raise AssertionError("a policy ends with an attempt or with an error")

@@ -28,21 +28,23 @@ _OF_CONNECTION = (PragmaKind.CONNECTION, PragmaKind.TRANSACTION)
 
 def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
     """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
-    if is_confirmed and not _has_own_ddl(session):
+    if is_confirmed and not has_own_ddl(session):
         session.database.schema_cache.doubt()
-    schema = yield from _schema_if_allowed(session)
+    schema = yield from schema_if_allowed(session)
     if schema is None:
         raise NotSupportedError("this needs the schema, and so the permission query")
     return schema
 
 
-def _has_own_ddl(session: EngineSession) -> bool:
+def has_own_ddl(session: EngineSession) -> bool:
+    """Return whether the open transaction has changed the schema."""
     transaction = session.transaction
     return transaction is not None and transaction.is_open and transaction.log.changes_schema
 
 
-def _schema_if_allowed(session: EngineSession) -> Flow[Schema | None]:
-    if session.transaction is not None and _has_own_ddl(session):
+def schema_if_allowed(session: EngineSession) -> Flow[Schema | None]:
+    """Return the schema that the next statement meets; None if the user may not read it."""
+    if session.transaction is not None and has_own_ddl(session):
         session.transaction.check_usable()
         return (yield from session.transaction.own_schema())
     return (yield from current_schema(session))
@@ -93,7 +95,7 @@ def _used_function(
     ):
         schema = session.database.schema_cache.schema  # such a query must not wait for a leader
     else:
-        schema = yield from _schema_if_allowed(session)
+        schema = yield from schema_if_allowed(session)
     if schema is None or not statement.recurs:
         return first_used(names, statement, schema)
     found: str | None = schema.keep(first_used, names, statement, schema)

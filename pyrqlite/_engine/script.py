@@ -20,6 +20,7 @@ from pyrqlite._database.send_write import MOST_PREPARATIONS, OldSchemaError, sch
 from pyrqlite._database.session import CallOptions, Outcome
 from pyrqlite._database.write import change_database, send_with_versions
 from pyrqlite._database.write_request import WriteForm
+from pyrqlite._engine.begin import in_own_transaction
 from pyrqlite._engine.control import commit_open
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.placement import may_need_client
@@ -29,7 +30,6 @@ from pyrqlite._engine.settings import (
     accept_setting,
     apply_settings,
 )
-from pyrqlite._engine.split import in_own_transaction
 from pyrqlite._plan.access import DEFINITION, UNKNOWN
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.definitions import used_names
@@ -96,10 +96,9 @@ def _one_by_one(
     """Run them in one transaction, if they can be. Else an error may leave the only copy of some rows in TEMP."""
     mode, options = session.mode, replace(options, queue=False, wait=False)
 
-    def run() -> Flow[Outcome]:
+    def run() -> Flow[None]:
         for statement in statements:
             yield from execute(session, statement.text, None, options)
-        return Outcome()
 
     is_one = all(each.kind in _OF_TRANSACTIONS for each in statements) and (
         not session.has_sqlite3_interface or any(each.is_temporary for each in statements)

@@ -51,6 +51,13 @@ class EngineSession(Session):
             self._transaction = None
         return None if status is ENDED or status is COMMITTING else transaction
 
+    def is_shared(self) -> bool:
+        """Return whether the statements of several threads or tasks may run at the same time.
+
+        One that uses what only the client has may begin a transaction, which would take the others in.
+        """
+        return self.mode.autocommit and self.client is None and self.transaction is None
+
     def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
         """Begin an explicit transaction.
 

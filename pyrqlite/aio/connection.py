@@ -59,8 +59,8 @@ class AsyncConnection(BaseConnection[R]):
     """A connection to a cluster, for any event loop. It is cheap: the connections of one loop to one cluster share
     their sockets.
 
-    In autocommit mode, tasks may share it. A transaction belongs to one task: if a second task uses the connection
-    at the same time, it gets a ProgrammingError.
+    In autocommit mode, tasks may share it. A transaction or a TEMP table belongs to one task: if a second task uses
+    the connection at the same time, it gets a ProgrammingError.
 
     `async with connection` commits at the end, or rolls back after an error. The connection stays open.
 
@@ -117,7 +117,7 @@ class AsyncConnection(BaseConnection[R]):
                 return await self.run(flow, True)
         session = self._session or self.session
         flow = self._with_recovery(session, flow)
-        alone = not session.mode.autocommit or session.transaction is not None
+        alone = not session.is_shared()
         # The other task may be in another thread. Each enters before it looks, so both cannot miss each other.
         try:
             if alone:
@@ -125,8 +125,8 @@ class AsyncConnection(BaseConnection[R]):
             self._running.add(flow)
             if self._alone and len(self._running) > 1:
                 raise ProgrammingError(
-                    "another task is using this connection, and a transaction belongs to one task: open a "
-                    "connection for each task; they share their sockets"
+                    "another task is using this connection, and a transaction or a TEMP table belongs to one "
+                    "task: open a connection for each task; they share their sockets"
                 )
             return await self._run_in_loop(session, flow)
         except Error:

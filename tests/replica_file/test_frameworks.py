@@ -62,8 +62,8 @@ async def read():
 print(asyncio.run(read()))
 """
 OLD_PROGRAM = """
-import sqlite3
-connection = sqlite3.connect("old.db")
+import sqlite3, sys
+connection = sqlite3.connect(sys.argv[1])
 connection.execute("PRAGMA foreign_keys = ON")
 print(*connection.execute("SELECT count(*) FROM shop_line").fetchone())
 """
@@ -81,7 +81,7 @@ def test_a_page_needs_no_node(tmp_path: Path) -> None:
         url = server.url
         assert run("-c", PROGRAM, url, path, "create") == [b"3", b"3"]
     assert run("-c", PROGRAM, url, path, "read") == [b"3", b"3"]
-    redirect = f"old.db={url}/?level=none&replica={path}"
-    assert run("-m", "pyrqlite", "run", "--database", redirect, "--", sys.executable, script) == [
-        b"3"
-    ]
+    old = tmp_path / "old.db"
+    redirect = f"{old}={url}/?level=none&replica={path}"
+    command = ["--database", redirect, "--", sys.executable, str(script), str(old)]
+    assert run("-m", "pyrqlite", "run", *command) == [b"3"]
