@@ -57,7 +57,7 @@ FAILING = {
         *.test_closed_call *.test_disallow_instantiation
         *.test_surrogates *.test_connection_call *.test_function_destructor_via_gc""",
     "the C code looks whether __init__ was called": """
-        *.test_uninit_operations *_constructor_call_check *.test_connection_bad_reinit""",
+        *.test_uninit_operations *.test_cursor_constructor_call_check *.test_connection_bad_reinit""",
     "the error for a wrong argument has another class, text or code": """
         *.test_bad_target_in_transaction *.test_bad_target_same_connection
         *.test_database_source_name
