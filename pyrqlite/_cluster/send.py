@@ -57,6 +57,8 @@ _ELECTION_SECONDS = 4.0
 _SWALLOWED_SECONDS = 6.0
 # A watchdog needs at most so long. If it has waited longer, the request was slow before the fault.
 _NOTICE_SECONDS = 6.0
+# So many nodes of a cluster of seven may be cut off from its leader.
+_MOST_CUT_OFF = 3
 
 
 def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
@@ -169,8 +171,9 @@ class _Failover:
         self._refusals = 0
         self._response: Response | None = None  # the last one that did not end the call
         self._probe: Probe | None = None  # the last search for the leader
-        # This round: who was asked, and whether it ended early because the leader was lost.
+        # This round: who was asked, how many knew no leader, and whether it ended early since the leader was lost.
         self._rounds = 0
+        self._leaderless = 0
         self._tried: set[Node] = set()
         self._is_searching = False
         self._may_wait = False  # there may be a leader soon
@@ -248,7 +251,19 @@ class _Failover:
         self._may_wait |= action is Action.WAIT
         if failure is Failure.GATEWAY and self._is_first_cut(node):
             return node
+        if failure is Failure.LEADERLESS and self._has_other_nodes(node):
+            return self._forward_by(node)
         return self._another()
+
+    def _has_other_nodes(self, node: Node) -> bool:
+        """Count an answer without a leader, and return whether to ask the same address again at once.
+
+        If it is the only one, and the search has just found a leader there, it is a load balancer's. With round
+        robin, each new search would end just before the same node.
+        """
+        has_leader = self._hears_leader(node) or (self._probe and self._probe.leader) == node
+        self._leaderless += 1
+        return has_leader and self._nodes.known == [node] and self._leaderless <= _MOST_CUT_OFF
 
     def _after_no_response(self, node: Node, origin: TransportError) -> Node | None:
         """Return the node for a request that got no response, and may be sent again."""
@@ -333,6 +348,7 @@ class _Failover:
                 yield from self._wait()
             self._rounds += 1
             self._tried.clear()
+            self._leaderless = 0
             if not self._has_to_search():
                 break
             # Behind a load balancer, a kept socket would lead to the same node each time.

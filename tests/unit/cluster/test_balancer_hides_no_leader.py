@@ -1,0 +1,54 @@
+"""A request finds the leader behind a load balancer that also sends requests to nodes without one.
+
+With round robin and a single client, the attempts can come to the same nodes in each round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import cycle, permutations
+
+import pytest
+
+from pyrqlite._cluster.send import send_request
+from pyrqlite._transport.io import Request, SendAll, SendResult
+from pyrqlite.node import Node
+from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made
+from tests.unit.nodes import Nodes, Reply, attempts, no_leader, redirect
+
+ROLES = {
+    "leader": Told("x", leads=True),
+    "follower": Told("y"),
+    "alone": Told("z", contact="9s"),
+}
+ORDERS = [
+    *permutations(ROLES),
+    *sorted({*permutations(["leader", "follower", "follower", "follower", "alone"])}),
+    *sorted({*permutations(["leader", "follower", "follower", "alone", "alone"])}),
+]
+
+
+class Balancer:
+    """Gives each request to the next node."""
+
+    def __init__(self, order: Sequence[str]) -> None:
+        self._roles = cycle(order)
+
+    def reply(self, _: Node, request: Request) -> Reply:
+        role = next(self._roles)
+        if role == "alone":
+            return no_leader()
+        return redirect("http://x:4001/") if role == "follower" and request.wants_redirect else OK
+
+    def together(self, step: SendAll) -> list[SendResult]:
+        return World({"a": ROLES[next(self._roles)]}).together(step)
+
+
+@pytest.mark.parametrize("discovery", [False, True])
+@pytest.mark.parametrize("sent", [READ, WRITE], ids=["read", "write"])
+def test_each_order_of_nodes(sent: Request, discovery: bool) -> None:
+    for order in ORDERS:
+        known, balancer = made(host="a", discovery=discovery, retry=attempts(20)), Balancer(order)
+        for _ in range(12):
+            nodes = Nodes(*[balancer.reply] * 100, together=balancer.together)
+            assert nodes.run(send_request(known, sent)).status == 200, order
