@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from pyrqlite._forks import cached_property
 from pyrqlite._plan.clauses import names_in
 from pyrqlite._plan.schema_copy import SchemaCopy
 from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject, reachable
 
 # A view that takes the rowid 1 in sqlite_schema. So SQLite gives no object a rowid that `_put_in_order` may need.
@@ -112,13 +114,20 @@ class PartialCopy:
         if with_actions:
             self._put_in_order(with_actions)
 
+    @cached_property
+    def _rowids(self) -> dict[str, int]:
+        """A negative one for each table. After a sandbox has run DDL, two tables may have the same place."""
+        objects = self._schema.objects
+        names = sorted(objects, key=lambda name: objects[name][0].place)
+        return {name: rowid for rowid, name in enumerate(names, -len(names))}
+
     def _put_in_order(self, tables: Iterable[SchemaObject]) -> None:
         """Give tables the order that they have on the server. The actions of their foreign keys run in it."""
         sqlite = self._copy.connection
         sqlite.pragma("writable_schema", True)
         sqlite.executemany(
             "UPDATE sqlite_schema SET rowid = ? WHERE type = 'table' AND name = ?",
-            [(each.place - (1 << 62), each.name) for each in tables],
+            [(self._rowids[fold(each.name)], each.name) for each in tables],
             can_cache=False,
         )
         sqlite.pragma("writable_schema", "RESET")  # SQLite reads the definitions again
