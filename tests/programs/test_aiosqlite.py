@@ -17,9 +17,9 @@ smoke = pytest.importorskip("aiosqlite.tests.smoke")
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.slow,
-    pytest.mark.filterwarnings(
-        "ignore::pyrqlite.UncommittedWarning"
-    ),  # some close without a commit
+    # Some close without a commit. Some leave a connection open, of which `sqlite3` warns too since Python 3.13.
+    pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning"),
+    pytest.mark.filterwarnings("ignore:unclosed database:ResourceWarning"),
 ]
 
 # Those that cannot pass, and the error that says why.
