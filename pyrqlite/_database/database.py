@@ -55,6 +55,8 @@ class SchemaCache:
         # A hash of the answer that has confirmed it last. Until `doubted_until` it is enough to compare it.
         self.digest = 0
         self.doubted_until = 0.0
+        # A hash of the last load, with its answer, and the schema from that.
+        self.loaded: tuple[int, Schema] | None = None
         # Until then the next load needs no Raft entry, since this process has just changed the schema.
         self.own_ddl_until = 0.0
         # The versions that other nodes than the leader have shown since it was loaded.

@@ -96,7 +96,11 @@ def _load(session: Session) -> Flow[list[Item]]:
         raise
     described, capabilities, clock = answer.results
     session.database.capabilities.record_result(capabilities)
-    schema, tracked = schema_in(changes, described), tracking.TrackedNames.read(clock)
+    # Hundreds of tasks may have waited for this answer. Each would build a schema, and plan anew for it.
+    digest, loaded = hash((*changes.item, *described.check().values[0])), cache.loaded
+    if loaded is None or loaded[0] != digest:
+        loaded = cache.loaded = digest, schema_in(changes, described)
+    schema, tracked = loaded[1], tracking.TrackedNames.read(clock)
     session.database.created_tables.clear()
     cache.put(schema, session.database.clock.read(clock))
     cache.digest = 0
