@@ -11,8 +11,12 @@ import math
 import sqlite3
 from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
+from types import SimpleNamespace
+
+from django.db.utils import DatabaseErrorWrapper
 
 import pyrqlite
+from django_rqlite import dbapi
 
 _LARGE = 10**10  # it does not fit into 32 bits
 
@@ -73,8 +77,9 @@ class UsableFunctions:
         if name not in self._listed:
             return False
         if self._failing is None:
-            # The connection of the query may be in a transaction.
-            with closing(self._connect()) as connection:
+            # Django converts no errors while it compiles a query, whose connection may be in a transaction.
+            as_django_errors = DatabaseErrorWrapper(SimpleNamespace(Database=dbapi))
+            with as_django_errors, closing(self._connect()) as connection:
                 self._failing = _failing(connection, sorted(self._listed & TRIALS.keys()))
         return name not in self._failing
 

@@ -6,11 +6,13 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+import django.db
 import pytest
 
 import pyrqlite.sqlite3
 from django_rqlite.functions import TEMPLATES
 from django_rqlite.trials import TRIALS, UsableFunctions
+from rqlite_embedded import EmbeddedServer, Options
 
 
 def test_each_function_that_is_needed_has_a_trial() -> None:
@@ -35,3 +37,14 @@ def test_trial(name: str, count: int, function: Callable[..., Any], is_usable: b
 
     usable = UsableFunctions([name, "sign"], connect)
     assert (name in usable, "sign" in usable, "cos" in usable) == (is_usable, True, False)
+
+
+def test_an_outage_at_the_trial_is_an_error_of_django_and_is_not_kept() -> None:
+    with EmbeddedServer(None, Options(extensions=True)) as gone:
+        url = gone.url
+    usable = UsableFunctions(["sign"], lambda: pyrqlite.connect(url, autocommit=True))
+    with pytest.raises(django.db.OperationalError, match="no node could be reached"):
+        assert "sign" in usable
+    with EmbeddedServer(None, Options(extensions=True)) as server:
+        url = server.url
+        assert "sign" in usable
