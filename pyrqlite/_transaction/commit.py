@@ -187,6 +187,7 @@ class Commit:
             schema,
             self._expected_definitions(),
             begins_with_write=log.writes[0].is_dml,
+            makes_rowid=log.writes[0].rowid is not None,
             resets_rowid=needs_reset(log.writes),
             joins=joins and all(write.is_dml for write in log.writes),
         )
