@@ -206,7 +206,8 @@ def run(options: argparse.Namespace) -> None:
         sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
     change_log.run(argparse.Namespace(rounds=4 * options.rounds))
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        # The thread of a replica outlives its connections, and may make its lock file anew meanwhile.
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
         url = stack.enter_context(rqlited(binary, folder / "node", foreign_keys=True)).url
         point_reads(url, folder / "items.db", 10 * options.rounds)
         with rqlited(binary, folder / "plain", foreign_keys=True) as plain:
