@@ -42,7 +42,7 @@ def url(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 @pytest.mark.parametrize("name", unittest.defaultTestLoader.getTestCaseNames(smoke.SmokeTest))
 def test_aiosqlite(name: str, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     case, result = smoke.SmokeTest(name), unittest.TestResult()
-    set_up, connect = case.setUp, aiosqlite.connect
+    set_up, connect, stop = case.setUp, aiosqlite.connect, aiosqlite.Connection.stop
 
     def set_up_on_cluster() -> None:
         set_up()
@@ -52,9 +52,16 @@ def test_aiosqlite(name: str, url: str, monkeypatch: pytest.MonkeyPatch) -> None
         monkeypatch.setattr(aiosqlite, "connect", connect)
         return connect(case.db if database == ":memory:" else database, **options)
 
+    def stop_in_time(connection: Any) -> Any:
+        # One test does not await `stop()`. If its loop closes before the connection does, the thread of aiosqlite
+        # raises RuntimeError. So it does with `sqlite3`, if `close()` takes some milliseconds.
+        case.addCleanup(connection._thread.join)
+        return stop(connection)
+
     fresh(url)
     monkeypatch.setattr(case, "setUp", set_up_on_cluster)
     monkeypatch.setattr(aiosqlite, "connect", connect_first)
+    monkeypatch.setattr(aiosqlite.Connection, "stop", stop_in_time)
     case.run(result)
     for _, reason in result.skipped:
         pytest.skip(reason)
