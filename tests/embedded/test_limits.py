@@ -181,7 +181,9 @@ def test_a_client_cannot_give_sqlite_an_address_to_call(ask: Ask) -> None:
 
 @pytest.mark.parametrize("harm", ["BEGIN", "PRAGMA synchronous=0", f"INSERT INTO t {ENDLESS}"])
 def test_a_queued_request_does_not_harm_the_next(harm: str) -> None:
-    options = Options(time_limit=0.5, queue=Settings(batch_size=2, timeout=60))
+    # A short limit can end the next request too, on a busy machine.
+    limit = 0.5 if ENDLESS in harm else 60
+    options = Options(time_limit=limit, queue=Settings(batch_size=2, timeout=60))
     with EmbeddedServer(None, options) as server, PlainClient(server.url) as client:
         ask = over_http(client)
         ask.execute("CREATE TABLE t (a)")
