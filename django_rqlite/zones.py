@@ -216,10 +216,11 @@ def _turn(text: str, offset: int) -> Turn:
 
 def _shortened(moments: list[int], offsets: list[int], rule: Rule) -> Zone:
     """Return the zone without transitions that change nothing, and without the last ones that follow the rule."""
+    # The last transition tells when the rule begins, even if it changes no offset.
     kept = [
         place
         for place, moment in enumerate(moments)
-        if offsets[place] != offsets[place + 1] and moment > _BEGINNING
+        if (offsets[place] != offsets[place + 1] or moment == moments[-1]) and moment > _BEGINNING
     ]
     first = next(
         (place for place, moment in enumerate(moments) if moment > _BEGINNING), len(moments)
