@@ -36,6 +36,7 @@ from pyrqlite.errors import DatabaseError, IntegrityError, ProgrammingError
 from pyrqlite.types import Value
 
 _INSTRUCTIONS_PER_CHECK = 1000
+_LONGEST_WAIT = 2**31 - 1  # milliseconds
 _MOST_FILES = 10  # SQLite's default
 _SETTINGS = ("case_sensitive_like", "legacy_alter_table", "recursive_triggers")
 
@@ -62,10 +63,9 @@ class ConnectionSandbox(Sandbox):
         if functions is not self._functions or settings != self._settings:
             functions.define_in(self.sqlite, self._functions)
             self._functions, self._settings = functions, frozenset(settings)
-        if self.files:
-            self.sqlite.set_busy_timeout(
-                2**31 - 1 if lock_seconds is None else int(lock_seconds * 1000)
-            )
+        # Also without files, since the first ATTACH may have to wait.
+        wait = _LONGEST_WAIT if lock_seconds is None else lock_seconds * 1000
+        self.sqlite.set_busy_timeout(int(min(wait, _LONGEST_WAIT)))
 
     # Its private objects
 

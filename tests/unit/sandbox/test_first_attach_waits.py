@@ -1,0 +1,20 @@
+"""ATTACH reads the schema of its file. So it needs the timeout for locks before any file is attached."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+
+from pyrqlite._sandbox.connection_sandbox import ConnectionSandbox
+from pyrqlite._sandbox.functions import Functions
+
+
+@pytest.mark.parametrize(
+    ("seconds", "milliseconds"), [(5.0, 5000), (0.0, 0), (None, 2**31 - 1), (1e9, 2**31 - 1)]
+)
+def test_a_sandbox_without_files_waits(seconds: float | None, milliseconds: int) -> None:
+    sandbox = ConnectionSandbox("UTF-8")
+    with closing(sandbox.sqlite):
+        sandbox.configure(Functions(), set(), seconds)
+        assert sandbox.sqlite.pragma("busy_timeout") == milliseconds
