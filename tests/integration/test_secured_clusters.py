@@ -100,8 +100,9 @@ class TestSecured:
         file = tmp_path / "copy"
         keeper = connect(follower.url, **transport, **options_of(files, "keeper")).admin
         keeper.backup(file)
-        keeper.load(file)
+        # Before the load: a follower has no file for a moment when it applies that.
         keeper.backup(tmp_path / "own", node=follower.url)
+        keeper.load(file)
         copy = sqlite3.connect(file)
         assert copy.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         copy.close()
