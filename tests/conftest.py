@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import signal
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -46,6 +47,8 @@ settings.load_profile("tests")
 
 def pytest_configure(config: pytest.Config) -> None:
     """End at once where RQLITED_PATH is wrong, rather than skip what it should have tested."""
+    # A run in the background of a shell ignores Ctrl-C, and so would the programs that tests end with it.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         find_rqlited()
     except InterfaceError as error:

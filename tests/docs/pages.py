@@ -167,8 +167,6 @@ class Reader:
 @contextlib.contextmanager
 def reader(folder: Path) -> Iterator[Reader]:
     """Give a reader whose servers stop at the end."""
-    # A run in the background of a shell ignores Ctrl-C, and so would its servers.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
     with contextlib.ExitStack() as stack:
         yield Reader(folder, stack)
 

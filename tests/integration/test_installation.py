@@ -83,8 +83,6 @@ def test_tour_runs_on_three_nodes(clone: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("target", "started"), [("demo", "rows written"), ("logs", "http://")])
 def test_ctrl_c_is_not_a_failure(clone: Path, target: str, started: str) -> None:
-    # A run in the background of a shell ignores Ctrl-C, and so would its children.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
     with subprocess.Popen(
         ["make", target, f"PYTHON={sys.executable}"],
         cwd=clone,
