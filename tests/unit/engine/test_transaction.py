@@ -25,6 +25,7 @@ from pyrqlite.errors import (
     SerializationError,
 )
 from pyrqlite.node import Node
+from tests.support.fake_clock import FakeClock
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import (
     Answering,
@@ -73,8 +74,8 @@ def newer_in_turn(node: Node, request: Request) -> Reply:
 
 
 @pytest.fixture
-def made(without_sandbox: None) -> EngineSession:
-    """A session with an open transaction."""
+def made(without_sandbox: None, fake_clock: FakeClock) -> EngineSession:
+    """A session with an open transaction. It asks for the clock, since automatic fixtures run before marks."""
     found = session(SCHEMA)
     found.begin()
     return found
