@@ -63,9 +63,10 @@ COUNTERS = {
 @pytest.mark.parametrize("foreign_keys", [False, True])
 @pytest.mark.usefixtures("fake_clock")  # else a last look would avoid the conflicts
 def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys: bool) -> None:
-    leader = cluster_factory(3, NodeOptions(foreign_keys=foreign_keys)).leader()
+    cluster = cluster_factory(3, NodeOptions(foreign_keys=foreign_keys))
     entries = {}
     for name, (schema, increment) in COUNTERS.items():
+        leader = cluster.leader()  # on a busy machine the lead moves, and a follower's log lags
         fresh(leader.url)
         with ExitStack() as stack:
             setup, *clients = (
