@@ -40,5 +40,13 @@ def test_tasks(program: Program) -> None:
     assert sum(states.values()) == 51
     assert states["SUCCESSFUL"] >= 50  # the worker may have been killed in the middle of one
     assert "FAILED" not in states
-    done = [line for worker in workers for line in worker.output.splitlines() if "SUCC" in line]
-    assert len(done) == len({*done}) >= 50
+
+    def reported() -> list[str] | None:
+        lines = [
+            line for worker in workers for line in worker.output.splitlines() if "SUCC" in line
+        ]
+        return lines if len(lines) >= 50 else None
+
+    # A worker reports a task only after it has committed the result.
+    done = wait_until(reported, what="the workers have reported their tasks", seconds=PATIENCE)
+    assert len(done) == len({*done})
