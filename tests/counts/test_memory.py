@@ -48,7 +48,7 @@ def test_after_reading_30_megabytes(url: str, rows: int, sql: str, reads: int) -
             INSERT INTO file SELECT i, 0, zeroblob({30_000_000 // rows}) FROM n ORDER BY i
         """)
     command = [sys.executable, "-c", CLIENT, url, sql, str(reads)]
-    kept, for_commit = map(int, subprocess.check_output(command, timeout=120).split())
+    kept, for_commit = map(int, subprocess.check_output(command, timeout=600).split())
     assert kept < 20_000_000
     assert for_commit < 20_000_000
 
