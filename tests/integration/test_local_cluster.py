@@ -85,7 +85,12 @@ def test_no_nodes() -> None:
 
 @pytest.mark.slow
 @pytest.mark.cluster
-def test_command_cleans_up_if_its_terminal_is_closed(tmp_path: Path) -> None:
+def test_command_cleans_up_if_its_terminal_is_closed(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    # Under nohup the command would inherit that the signal is ignored. It inherits no handler.
+    before = signal.signal(signal.SIGHUP, lambda *_: None)
+    request.addfinalizer(lambda: signal.signal(signal.SIGHUP, before))
     command = [sys.executable, "-m", "pyrqlite", "cluster", "--nodes=1", f"--port={_free_ports(2)}"]
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(
