@@ -18,7 +18,15 @@ def imported_packages() -> dict[str, set[str]]:
     found: dict[str, set[str]] = defaultdict(set)
     for file in DRIVER.rglob("*.py"):
         owner = file.relative_to(DRIVER).parts[0]
-        if owner in ("__main__.py", "_cli", "_compat", "sqlite3.py"):  # layers on top
+        if owner in (
+            "__main__.py",
+            "_cli",
+            "_facade",
+            "_feed",
+            "_replica",
+            "_client_objects",
+            "sqlite3.py",
+        ):  # layers on top
             continue
         owner = (
             owner

@@ -10,10 +10,10 @@ from pathlib import Path
 from harlequin import Harlequin
 
 import pyrqlite
-from pyrqlite.harlequin import RqliteAdapter
+from pyrqlite.contrib.harlequin import RqliteAdapter
 from pyrqlite.local_cluster import LocalCluster
 
-PICTURE = Path(__file__).with_name("harlequin.svg")
+PICTURE = Path(__file__).with_name("contrib.harlequin.svg")
 TABLES = """
 CREATE TABLE star (id INTEGER PRIMARY KEY, name TEXT, magnitude REAL);
 CREATE TABLE planet (id INTEGER PRIMARY KEY, star_id INTEGER REFERENCES star, name TEXT);

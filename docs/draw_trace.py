@@ -20,8 +20,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 import pyrqlite
+from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
 from pyrqlite.local_cluster import LocalCluster
-from pyrqlite.opentelemetry import PyrqliteInstrumentor
 
 PICTURE = Path(__file__).with_name("trace.svg")
 

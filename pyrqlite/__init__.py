@@ -2,12 +2,12 @@
 
 from typing import TYPE_CHECKING
 
-from pyrqlite._forks import fork_barrier as _fork_barrier
+from pyrqlite._fork_safety import fork_barrier as _fork_barrier
 
 # Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
-    from pyrqlite._database.attempts import Attempts
+    from pyrqlite._database.delivery.retry_guard import Attempts
     from pyrqlite._sql.identifiers import fold, quote_name
     from pyrqlite._sql.schema import INTERNAL_PREFIX
     from pyrqlite.connection import Connection, connect, run_transaction
@@ -139,7 +139,7 @@ _MODULES = (
     "connection",
     "feed",
     "_cluster.retry_policies",
-    "_database.attempts",
+    "_database.delivery.retry_guard",
     "_sql.identifiers",
     "_sql.schema",
 )

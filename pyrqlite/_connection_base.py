@@ -14,31 +14,27 @@ from logging import LogRecord
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from pyrqlite import errors
+from pyrqlite._client_objects.python_functions import Function
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
-from pyrqlite._database.database import Database
-from pyrqlite._database.mode import Mode
-from pyrqlite._database.session import (
-    ConnectionState,
-    Outcome,
-    call_options,
-    pending_writes,
-)
-from pyrqlite._engine.control import migrating
-from pyrqlite._engine.interrupted_writes import resolve_interrupted_writes
-from pyrqlite._engine.moves import on_one_cluster
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._file_poller import start_poller
-from pyrqlite._forks import fork_barrier, lock_owners, with_lock
-from pyrqlite._lock_keeper import start_keeper
-from pyrqlite._logs import LoggedCall, in_listener, is_in_handler
-from pyrqlite._observer import observed
-from pyrqlite._sandbox.functions import Function
+from pyrqlite._database.delivery.exactly_once import IdempotentWrite
+from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.session import ConnectionState, Outcome, call_options, pending_writes
+from pyrqlite._database.state.transaction_mode import Mode
+from pyrqlite._engine.cluster_switch import on_one_cluster
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.transaction_control import migrating
+from pyrqlite._fork_safety import fork_barrier, lock_owners, with_lock
+from pyrqlite._instrumentation import observed
+from pyrqlite._lease_renewal import start_keeper
+from pyrqlite._logging import LoggedCall, in_listener, is_in_handler
+from pyrqlite._replica.poller import start_poller
 from pyrqlite._transaction.transaction import Transaction
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite._watch import end_watches
 from pyrqlite.errors import (
     InterfaceError,
+    OutcomeUnknownError,
     ProgrammingError,
     UncommittedWarning,
     warn,
@@ -47,10 +43,46 @@ from pyrqlite.events import listeners
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, Options, resolve
 from pyrqlite.row import R, RowFactory
 
+# What a cancelled task or a Ctrl-C leaves: writes that were sent, and whose outcome is not known.
+
+T = TypeVar("T")
+
+
+def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]:
+    """Find out whether interrupted writes were applied, then run `flow`.
+
+    Raises OutcomeUnknownError instead of running `flow` if one was applied, or if that cannot be found out. It is
+    raised once: the next call runs. A write with an idempotency key that was not applied never will be.
+    """
+    writes = session.interrupted_writes
+    pending_writes.set(tuple(writes))
+    session.interrupted_writes = []
+    applied = 0
+    for key, timeout in writes:
+        if key is None:
+            raise OutcomeUnknownError(
+                "a write was interrupted before its answer came: it may have been applied, or may still be. "
+                "This statement was not run: look whether the write took effect before you repeat it."
+            )
+        if key.is_applied is None:
+            write = IdempotentWrite(session, timeout, is_lost=True)
+            key.is_applied = (yield from write.invalidate(key)) is not None
+        applied += key.is_applied
+    if not applied:
+        return (yield from flow)
+    session.database.record_write(None)
+    several = f"{len(writes)} writes were interrupted before their answers came, and {applied} of them were"
+    one = "a write was interrupted before its answer came, and was"
+    error = OutcomeUnknownError(
+        f"{one if len(writes) == 1 else several} applied: do not repeat what was. This statement was not run."
+    )
+    error.applied = True
+    raise error
+
+
 if TYPE_CHECKING:
     from typing import Self, Unpack
 
-T = TypeVar("T")
 _MOST_HELD_RECORDS = 1000
 
 

@@ -14,17 +14,17 @@ from functools import lru_cache
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, overload
 
-from pyrqlite._database.outcome import ConnectionState, PendingRowid
-from pyrqlite._database.session import CallOptions, Outcome, pending_writes
-from pyrqlite._database.session import StatementOptions as StatementOptions
+from pyrqlite._database.state.outcome import ConnectionState, PendingRowid
+from pyrqlite._database.state.session import CallOptions, Outcome, pending_writes
+from pyrqlite._database.state.session import StatementOptions as StatementOptions
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
 from pyrqlite._plan.determinism.freeze import unknown_state
-from pyrqlite._plan.packing.read import check_texts
+from pyrqlite._plan.packing.packed_query import check_texts
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.events import listeners, record_statement
 from pyrqlite.row import R, RowFactory

@@ -11,9 +11,9 @@ from concurrent import futures
 from functools import partial
 from typing import TypeVar
 
-from pyrqlite._database.groups import send_in_group
-from pyrqlite._forks import fork_barrier
-from pyrqlite._transport.io import (
+from pyrqlite._database.group_commit import send_in_group
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._transport.sans_io import (
     Flow,
     NotSent,
     Request,

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic
 from pyrqlite._engine.stream import Batches
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.row import R
 

@@ -1,6 +1,6 @@
 """Notice when the result of a query may have changed: one thread for each database asks for all watched queries.
 
-Every write of the driver notes its time for the names of what it writes (`_plan/regions.py`). So the
+Every write of the driver notes its time for the names of what it writes (`_plan/conflicts/regions.py`). So the
 thread only asks for the times of the names that the queries read: a node twice a second, and a local file 100 times
 a second, where SQLite tells in microseconds that nothing was written.
 """
@@ -13,23 +13,23 @@ from time import monotonic
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from pyrqlite._database import versions
-from pyrqlite._database.database import Database
-from pyrqlite._database.mode import Mode
-from pyrqlite._database.replica.freshness import ReplicaFreshness
-from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome, send_statements
+from pyrqlite._client_objects.name_resolution import Placement
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.session import CallOptions, Outcome, send_statements
+from pyrqlite._database.state.transaction_mode import Mode
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._engine.cluster_switch import on_one_cluster
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.moves import on_one_cluster
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._forks import with_lock
-from pyrqlite._plan.placement import Placement
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING
 from pyrqlite._plan.plan import access_of
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
 from pyrqlite._sql.statement import StatementKind, parse
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error, NotSupportedError, ProgrammingError
 from pyrqlite.types import adapt
 
@@ -188,7 +188,7 @@ def _ask_node(session: EngineSession, names: Iterable[str]) -> Mapping[str, int]
 
     The local file has to reach them before it answers the queries again.
     """
-    items = [versions.times_of([ANYTHING, *names])]
+    items = [version_table.times_of([ANYTHING, *names])]
     flow = send_statements(
         session, _OPTIONS.read_endpoint, items, _NODE_SECONDS, _OPTIONS.read_kind
     )

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import conflict_retry
 from pyrqlite._connection_base import BaseConnection
-from pyrqlite._database.attempts import Attempts
-from pyrqlite._database.database import Database, acquire, release
-from pyrqlite._database.read import last_write
-from pyrqlite._database.session import CallOptions, Outcome, pending_writes
-from pyrqlite._engine.at_once import read_at_once
-from pyrqlite._engine.control import (
+from pyrqlite._database.delivery.retry_guard import Attempts
+from pyrqlite._database.reads.query import last_write
+from pyrqlite._database.state.database import Database, acquire, release
+from pyrqlite._database.state.session import CallOptions, Outcome, pending_writes
+from pyrqlite._engine.cluster_switch import release_own_locks
+from pyrqlite._engine.transaction_control import (
     abandon_block,
     close_block,
     commit_open,
@@ -25,13 +25,13 @@ from pyrqlite._engine.control import (
     pipelining,
     rollback,
 )
-from pyrqlite._engine.moves import release_own_locks
-from pyrqlite._forks import fork_barrier
-from pyrqlite._logs import calls, left_records, logger
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._logging import calls, left_records, logger
+from pyrqlite._replica.fast_path import read_at_once
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite._watch import WatchedQuery
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-    from pyrqlite._engine.session import EngineSession
+    from pyrqlite._engine.engine_session import EngineSession
 
 
 class Connection(connection.Connection):

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
-from pyrqlite._database.outcome import PendingRowid
+from pyrqlite._database.state.outcome import PendingRowid
 from pyrqlite._engine.stream import BATCH_ROWS, Batches
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._stream_base import BaseStream
-from pyrqlite._transaction.write import find_rowid
+from pyrqlite._transaction.statements.transaction_write import find_rowid
 from pyrqlite.row import R
 
 if TYPE_CHECKING:

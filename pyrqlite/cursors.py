@@ -7,14 +7,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
 from pyrqlite import cursor, row
-from pyrqlite._plan.packing.read import check_texts
+from pyrqlite._plan.packing.packed_query import check_texts
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite.errors import NotSupportedError, ProgrammingError, warn
 from pyrqlite.extensions import column_converter
 
 if TYPE_CHECKING:
-    from pyrqlite._database.session import CallOptions, Outcome
+    from pyrqlite._database.state.session import CallOptions, Outcome
     from pyrqlite.connection import Connection
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
-from pyrqlite._logs import logger
+from pyrqlite._logging import logger
 
 __all__ = ["Call", "SentRequest", "listeners", "log_slow_calls"]
 

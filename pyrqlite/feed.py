@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from pyrqlite._database.changes.feed import Change
-from pyrqlite._feed_base import BaseFeed
+from pyrqlite._feed.change_stream import Change
+from pyrqlite._feed.feed_base import BaseFeed
 from pyrqlite._runner import run
 
 if TYPE_CHECKING:

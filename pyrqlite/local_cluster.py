@@ -16,7 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import connect
 from pyrqlite.errors import Error, InterfaceError, OperationalError
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 from urllib.parse import parse_qsl, unquote
 
-from pyrqlite._forks import cached_property, fork_barrier
+from pyrqlite._fork_safety import cached_property, fork_barrier
 from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import EMBEDDED, SEVERAL_NODES, Node, split_address, split_nodes
 from pyrqlite.row import R, RowFactory

@@ -18,12 +18,12 @@ from typing import Any
 import pyrqlite
 from pyrqlite import errors as _errors
 from pyrqlite import options as _options
-from pyrqlite._compat import facade as _facade
-from pyrqlite._compat.connection import Connection as Connection
-from pyrqlite._compat.cursor import Cursor as Cursor
-from pyrqlite._compat.paths import DatabaseName
-from pyrqlite._compat.redirect import Redirection as Redirection
-from pyrqlite._compat.redirect import guard_files
+from pyrqlite._facade import proxy_classes as _facade
+from pyrqlite._facade.database_paths import DatabaseName
+from pyrqlite._facade.redirect import Redirection as Redirection
+from pyrqlite._facade.redirect import guard_files
+from pyrqlite._facade.sqlite3_connection import Connection as Connection
+from pyrqlite._facade.sqlite3_cursor import Cursor as Cursor
 from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 
 LEGACY_TRANSACTION_CONTROL = _options.LEGACY_TRANSACTION_CONTROL

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pyrqlite._database import own_writes
-from pyrqlite._database.database import _databases, forget_clusters
+from pyrqlite._database.state import read_your_writes
+from pyrqlite._database.state.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.support.fake_clock import FakeClock, installed_clock
@@ -119,7 +119,7 @@ def clean_process() -> Iterator[None]:
 def no_earlier_writes() -> Iterator[None]:
     """Earlier tests must not decide what a read sends."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(own_writes, "_last_writes", own_writes.LastWrites())
+        patch.setattr(read_your_writes, "_last_writes", read_your_writes.LastWrites())
         yield
 
 

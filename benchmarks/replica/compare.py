@@ -25,9 +25,9 @@ from benchmarks.ratios import Ratio, times_faster
 from benchmarks.replica.picture import draw
 from benchmarks.replica.proxy import far_away
 from benchmarks.servers import rqlited
-from pyrqlite._database.changes import pages
-from pyrqlite._database.replica.freshness import ReplicaFreshness
-from pyrqlite._database.session import Session
+from pyrqlite._database.state.session import Session
+from pyrqlite._feed import log_reader
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite.events import Call, listeners
 from pyrqlite.local_cluster import find_rqlited
 
@@ -41,7 +41,7 @@ def round_trips(work: Work) -> int:
     calls: list[Call] = []
     awaited: dict[object, Future[None]] = {}
     polls = 0
-    ask, read_with_head = ReplicaFreshness.ask, pages.read_with_head
+    ask, read_with_head = ReplicaFreshness.ask, log_reader.read_with_head
 
     def note_wait(replica: ReplicaFreshness, time: int, polled_after: float) -> Future[None]:
         with replica._lock:  # the follower begins its round after this
@@ -58,7 +58,7 @@ def round_trips(work: Work) -> int:
     try:
         with (
             mock.patch.object(ReplicaFreshness, "ask", note_wait),
-            mock.patch.object(pages, "read_with_head", note_poll),
+            mock.patch.object(log_reader, "read_with_head", note_poll),
         ):
             work()
     finally:

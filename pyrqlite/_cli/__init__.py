@@ -13,9 +13,19 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 import pyrqlite
-from pyrqlite._cli import backup, changes, check, cluster, load, nodes, run, track, verify
+from pyrqlite._cli.commands import (
+    backup,
+    changes,
+    check,
+    load,
+    nodes,
+    run,
+    start_cluster,
+    track,
+    verify,
+)
 
-_MODULES = (run, cluster, nodes, check, verify, load, backup, track, changes)
+_MODULES = (run, start_cluster, nodes, check, verify, load, backup, track, changes)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

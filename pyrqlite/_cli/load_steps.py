@@ -10,12 +10,12 @@ import tenacity
 
 from pyrqlite._cli.arguments import confirm, connect
 from pyrqlite._cli.progress import step
-from pyrqlite._database.write import invalidate_transactions
-from pyrqlite.admin import _backups
-from pyrqlite.admin._files import FileUpload, SourceFile, open_source, temporary_file
-from pyrqlite.admin._move.contents import Contents, read_contents
-from pyrqlite.admin._move.files import has_wal, merged_copy
-from pyrqlite.admin._move.preflight import existing_tables, find_concerns, some_of
+from pyrqlite._database.writes.autocommit import invalidate_transactions
+from pyrqlite.admin._backup import backup_and_load
+from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, open_source, temporary_file
+from pyrqlite.admin._import.preflight import existing_tables, find_concerns, some_of
+from pyrqlite.admin._import.standalone_file import has_wal, merged_copy
+from pyrqlite.admin._import.table_checksums import Contents, read_contents
 from pyrqlite.connection import Connection
 from pyrqlite.errors import (
     AccessDeniedError,
@@ -138,7 +138,7 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
 
 
 @tenacity.retry(
-    retry=tenacity.retry_if_exception(_backups.is_refusal),
+    retry=tenacity.retry_if_exception(backup_and_load.is_refusal),
     stop=tenacity.stop_after_attempt(3),
     before_sleep=lambda _: print("The node was not ready, and has loaded nothing. Trying again."),
     reraise=True,
@@ -151,9 +151,9 @@ def _send(
         upload = FileUpload(source, progress)
         try:
             if is_boot:
-                connection.run(_backups.boot(connection.session, upload, None, timeout))
+                connection.run(backup_and_load.boot(connection.session, upload, None, timeout))
             else:
-                connection.run(_backups.send_file(connection.session, upload, timeout))
+                connection.run(backup_and_load.send_file(connection.session, upload, timeout))
                 upload.finish()
         except (KeyboardInterrupt, OutcomeUnknownError) as error:
             if upload.left:  # a node ignores a request that is not complete

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.credentials import Credentials
 from pyrqlite._cluster.discovery import Probe, SingleFlight
-from pyrqlite._cluster.names import Names, Pins
+from pyrqlite._cluster.dns_pinning import Names, Pins
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
 from pyrqlite._cluster.watchdog import AddressHealth
-from pyrqlite._forks import cached_property, with_lock
+from pyrqlite._fork_safety import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
-from pyrqlite._transport.io import RequestKind
-from pyrqlite._transport.lookups import has_name
+from pyrqlite._transport.dns import has_name
+from pyrqlite._transport.sans_io import RequestKind
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.options import UNLIMITED_REDIRECTS, Options
 from pyrqlite.selectors import Nearest, make_selector
@@ -163,6 +163,6 @@ def _transport(options: Options, shared: TransportOptions) -> Transport:
         from pyrqlite._transport.requests_session import RequestsTransport
 
         return RequestsTransport(shared, options.session)
-    from pyrqlite._transport.threads import Urllib3Transport
+    from pyrqlite._transport.blocking import Urllib3Transport
 
     return Urllib3Transport(shared)

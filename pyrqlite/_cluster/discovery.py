@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, listed_nodes
 from pyrqlite._cluster.node_pool import Member
-from pyrqlite._forks import with_lock
-from pyrqlite._transport.io import (
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._transport.sans_io import (
     Flow,
     Request,
     RequestKind,

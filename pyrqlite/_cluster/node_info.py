@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._transport.io import Parameters, Response
+from pyrqlite._transport.sans_io import Parameters, Response
 from pyrqlite.errors import InternalError
 
 # The parameters of /nodes. Before version 10, rqlite takes another node for down if a connection from its pool is

@@ -8,7 +8,7 @@ be reached from here, another node forwards the write. Then an error does not pr
 TRANSFER, since the node may have forwarded it more than once. 2. Error texts are compared completely. If a text is
 neither SQLite's nor a known refusal, the outcome of a write is unknown. 3. The `retry` policy decides how long to
 wait. No request asks the server to repeat it. 4. A write with an idempotency key is sent again unchanged, by
-`_database/send_write.py`. Before the driver reports a failure, it makes the key invalid. 5. A repeatable request
+`_database/delivery/exactly_once.py`. Before the driver reports a failure, it makes the key invalid. 5. A repeatable request
 goes to another node at once.
 """
 
@@ -20,8 +20,8 @@ import re
 from contextlib import suppress
 from typing import NamedTuple
 
-from pyrqlite._protocol.errors import is_sqlite_error
-from pyrqlite._transport.io import RequestKind, Response, TransportError
+from pyrqlite._protocol.error_mapping import is_sqlite_error
+from pyrqlite._transport.sans_io import RequestKind, Response, TransportError
 
 
 class Failure(enum.Enum):

@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from pyrqlite._forks import fork_barrier
-from pyrqlite._transport.io import DeadlineExceeded, Flow, Send, SendAll, Sleep
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._transport.sans_io import DeadlineExceeded, Flow, Send, SendAll, Sleep
 from pyrqlite.errors import (
     NoLeaderError,
     OperationalError,

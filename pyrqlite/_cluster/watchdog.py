@@ -24,7 +24,15 @@ from pyrqlite._cluster.discovery import (
     list_nodes,
     probe_leader,
 )
-from pyrqlite._transport.io import Flow, Request, RequestKind, Response, Send, SendAll, SendResult
+from pyrqlite._transport.sans_io import (
+    Flow,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    SendAll,
+    SendResult,
+)
 from pyrqlite.node import Node, node_from_url
 
 if TYPE_CHECKING:

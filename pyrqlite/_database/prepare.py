@@ -11,15 +11,15 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import Any
 
-from pyrqlite._database.session import CallOptions, Session
-from pyrqlite._plan.counts import changing_call
-from pyrqlite._plan.covers import NeedsServer
-from pyrqlite._plan.determinism.constants import Constants
+from pyrqlite._database.state.session import CallOptions, Session
+from pyrqlite._plan.binding.statement_shape import ends_with_returning
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, time_text
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
-from pyrqlite._plan.old_servers import check_for_old_server
+from pyrqlite._plan.determinism.static_rewrites import Constants
+from pyrqlite._plan.effects.change_counters import changing_call
+from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._plan.syntax import ends_with_returning
+from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema

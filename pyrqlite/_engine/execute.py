@@ -7,8 +7,8 @@ from contextlib import suppress
 from functools import partial
 from time import monotonic
 
-from pyrqlite._database import database_name
-from pyrqlite._database.all_nodes import LOGGED_KINDS, admit_write
+from pyrqlite._client_objects.executor import execute_anywhere
+from pyrqlite._database.delivery import database_name
 from pyrqlite._database.prepare import (
     Prepared,
     Rows,
@@ -17,35 +17,35 @@ from pyrqlite._database.prepare import (
     drop_returning,
     prepare,
 )
-from pyrqlite._database.read import read, read_plain, writing_query_error
-from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome
-from pyrqlite._database.write import KeysOffError, change_database, write
-from pyrqlite._engine.begin import as_first_statement, in_own_transaction
-from pyrqlite._engine.client_run import execute_anywhere
-from pyrqlite._engine.control import control
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._engine.settings import (
+from pyrqlite._database.reads.query import read, read_plain, writing_query_error
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.writes.autocommit import KeysOffError, change_database, write
+from pyrqlite._database.writes.feature_gate import LOGGED_KINDS, admit_write
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
+from pyrqlite._engine.pragma_emulation import (
     accept_setting,
     answer_setting,
     apply_settings,
     check_settings,
 )
-from pyrqlite._plan.counts import reads_rowid, writes_internally
-from pyrqlite._plan.determinism.ties import may_choose_rows
+from pyrqlite._engine.transaction_control import control
+from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
+from pyrqlite._plan.determinism.tie_breaking import may_choose_rows
+from pyrqlite._plan.effects.change_counters import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
-from pyrqlite._plan.syntax import begins_with_common_tables
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._sql.writing_functions import is_writing_function
-from pyrqlite._transaction.foreign_keys import needs_keys_off
-from pyrqlite._transaction.run import execute_in
-from pyrqlite._transaction.violations import resolve_violation
-from pyrqlite._transaction.write import find_rowid
-from pyrqlite._transport.io import Flow
+from pyrqlite._transaction.statements.constraint_violations import resolve_violation
+from pyrqlite._transaction.statements.dispatch import execute_in
+from pyrqlite._transaction.statements.pragma_choice import needs_keys_off
+from pyrqlite._transaction.statements.transaction_write import find_rowid
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
     DatabaseError,
     NotSupportedError,

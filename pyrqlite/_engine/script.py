@@ -6,39 +6,40 @@ from collections.abc import Sequence, Set
 from dataclasses import replace
 from itertools import chain, groupby, repeat
 
-from pyrqlite._database.all_nodes import admit_write
-from pyrqlite._database.changes.triggers import with_drops
+from pyrqlite._client_objects.routing import may_need_client
+from pyrqlite._database.delivery.exactly_once import (
+    MOST_PREPARATIONS,
+    OldSchemaError,
+    schema_keeps_changing,
+)
+from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._database.prepare import drop_returning, prepare
-from pyrqlite._database.reservations import with_next_key_in_text
-from pyrqlite._database.schema import (
+from pyrqlite._database.schema_loader import (
     current_schema,
     expected_definitions,
     expire_after_ddl,
     schema_after,
 )
-from pyrqlite._database.send_write import MOST_PREPARATIONS, OldSchemaError, schema_keeps_changing
-from pyrqlite._database.session import CallOptions, Outcome
-from pyrqlite._database.write import change_database, send_with_versions
-from pyrqlite._database.write_request import WriteForm
-from pyrqlite._engine.begin import in_own_transaction
-from pyrqlite._engine.control import commit_open
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.system_tables.capture_triggers import with_drops
+from pyrqlite._database.writes.autocommit import change_database, send_with_versions
+from pyrqlite._database.writes.feature_gate import admit_write
+from pyrqlite._database.writes.key_reservation import with_next_key_in_text
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.placement import may_need_client
-from pyrqlite._engine.script_state import ScriptState
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._engine.settings import (
-    accept_setting,
-    apply_settings,
-)
-from pyrqlite._plan.access import DEFINITION, UNKNOWN
-from pyrqlite._plan.clauses import names_in
-from pyrqlite._plan.definitions import used_names
-from pyrqlite._plan.determinism.ties import may_choose_rows
-from pyrqlite._plan.driver_tables import ROW_KEYS
-from pyrqlite._plan.dumps import filled_before_parents
-from pyrqlite._plan.key_uses import may_use_keys
-from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
-from pyrqlite._plan.settings import (
+from pyrqlite._engine.implicit_transaction import in_own_transaction
+from pyrqlite._engine.pragma_emulation import accept_setting, apply_settings
+from pyrqlite._engine.script_counters import ScriptState
+from pyrqlite._engine.transaction_control import commit_open
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.statement_shape import may_insert_into
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN
+from pyrqlite._plan.conflicts.schema_fingerprint import used_names
+from pyrqlite._plan.determinism.tie_breaking import may_choose_rows
+from pyrqlite._plan.effects.dump_order import filled_before_parents
+from pyrqlite._plan.effects.foreign_key_uses import may_use_keys
+from pyrqlite._plan.effects.pragma_effects import (
     RECURSION,
     depends_on_settings,
     may_recurse,
@@ -46,17 +47,17 @@ from pyrqlite._plan.settings import (
     refuse_other_effect,
     with_recursion,
 )
-from pyrqlite._plan.syntax import may_insert_into
+from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
+from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
 from pyrqlite._protocol.messages import Item, item
-from pyrqlite._protocol.without_foreign_keys import check_keys, raise_violation
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, requested_setting
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
-from pyrqlite._transaction.foreign_keys import needs_keys_off
-from pyrqlite._transaction.violations import classify_script_error
-from pyrqlite._transport.io import Flow
+from pyrqlite._transaction.statements.constraint_violations import classify_script_error
+from pyrqlite._transaction.statements.pragma_choice import needs_keys_off
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
     DatabaseError,
     NotSupportedError,

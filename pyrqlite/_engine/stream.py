@@ -1,6 +1,6 @@
 """Streams: hand out the rows of a query in batches, and keep only one batch in memory.
 
-rqlite has no cursors. If a key allows it, a stream is a series of ordinary reads, its pages (`_plan/pages.py`).
+rqlite has no cursors. If a key allows it, a stream is a series of ordinary reads, its pages (`_plan/keyset_pagination.py`).
 Any other query is one read, whose answer waits in a file (`_protocol/spool.py`).
 """
 
@@ -15,27 +15,27 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Any
 
+from pyrqlite._client_objects.routing import may_need_client
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database.prepare import adapt_row
-from pyrqlite._database.read import read, send_read
-from pyrqlite._database.schema import current_schema
-from pyrqlite._database.session import CallOptions, Outcome, send_statements
+from pyrqlite._database.reads.query import read, send_read
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import CallOptions, Outcome, send_statements
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute, execute_with_state
-from pyrqlite._engine.placement import may_need_client
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._engine.settings import apply_settings
-from pyrqlite._forks import cached_property, with_lock
-from pyrqlite._plan.access import Access
-from pyrqlite._plan.pages import ALL, Page, Pages, plan_pages
+from pyrqlite._engine.pragma_emulation import apply_settings
+from pyrqlite._fork_safety import cached_property, with_lock
+from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.keyset_pagination import ALL, Page, Pages, plan_pages
 from pyrqlite._plan.plan import plan
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._protocol.spool import ScratchFile
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
-from pyrqlite._transaction.run import execute_in
-from pyrqlite._transaction.steps import Step
-from pyrqlite._transport.io import Flow, TransportError
+from pyrqlite._transaction.log.steps import Step
+from pyrqlite._transaction.statements.dispatch import execute_in
+from pyrqlite._transport.sans_io import Flow, TransportError
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 from pyrqlite.types import Value
 

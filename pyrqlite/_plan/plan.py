@@ -10,29 +10,9 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, Self
 
-from pyrqlite._forks import cached_property
-from pyrqlite._plan.access import Access, AccessPlan, bind_access, plan_access
-from pyrqlite._plan.alike import FUNCTIONS
-from pyrqlite._plan.clauses import constant_rows
-from pyrqlite._plan.counts import Counts, appended_table, plan_counts
-from pyrqlite._plan.covers import NeedsServer
-from pyrqlite._plan.definitions import CHILDREN_OF, used_names
-from pyrqlite._plan.determinism.calls import Calls, calls_in
-from pyrqlite._plan.determinism.computed_times import guard_computed_times
-from pyrqlite._plan.determinism.constants import Constants, plan_constants
-from pyrqlite._plan.determinism.freeze import BoundTimes, bind_times
-from pyrqlite._plan.determinism.ties import break_ties
-from pyrqlite._plan.key_changes import KeyChangesPlan, plan_key_changes
-from pyrqlite._plan.ordinary import (
-    is_ordinary,
-    is_volatile,
-    promises_order,
-    shows_implicit_rowid,
-    steady_table,
-    table_of_certain_rows,
-)
-from pyrqlite._plan.packing.bulk_insert import has_independent_rows, is_packable
-from pyrqlite._plan.packing.columns import (
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.binding.column_values import constant_rows
+from pyrqlite._plan.binding.result_columns import (
     HEX,
     ResultColumns,
     count_columns,
@@ -40,8 +20,31 @@ from pyrqlite._plan.packing.columns import (
     shows_columns,
     with_long_reals,
 )
-from pyrqlite._plan.packing.read import PackedRead, columns_query
-from pyrqlite._plan.packing.returning import (
+from pyrqlite._plan.binding.statement_shape import resolution
+from pyrqlite._plan.binding.where_terms import is_found_by_key
+from pyrqlite._plan.conflicts.read_set_completeness import (
+    is_ordinary,
+    is_volatile,
+    promises_order,
+    shows_implicit_rowid,
+    steady_table,
+    table_of_certain_rows,
+)
+from pyrqlite._plan.conflicts.read_write_sets import Access, AccessPlan, bind_access, plan_access
+from pyrqlite._plan.conflicts.regions import Partition
+from pyrqlite._plan.conflicts.schema_fingerprint import CHILDREN_OF, used_names
+from pyrqlite._plan.determinism.computed_times import guard_computed_times
+from pyrqlite._plan.determinism.freeze import BoundTimes, bind_times
+from pyrqlite._plan.determinism.static_rewrites import Constants, plan_constants
+from pyrqlite._plan.determinism.tie_breaking import break_ties
+from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
+from pyrqlite._plan.effects.change_counters import Counts, appended_table, plan_counts
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.keys.key_injection import UnkeyedInsert, unkeyed_insert, with_key
+from pyrqlite._plan.keys.max_key_changes import KeyChangesPlan, plan_key_changes
+from pyrqlite._plan.packing.bulk_insert import has_independent_rows, is_packable
+from pyrqlite._plan.packing.packed_query import PackedRead, columns_query
+from pyrqlite._plan.packing.packed_returning import (
     PackedReturning,
     ReturnedRow,
     makes_rowid,
@@ -49,19 +52,16 @@ from pyrqlite._plan.packing.returning import (
     returned_row,
     returns_only_key,
 )
-from pyrqlite._plan.regions import Partition
-from pyrqlite._plan.row_keys import UnkeyedInsert, unkeyed_insert, with_key
-from pyrqlite._plan.sandbox_plan import (
+from pyrqlite._plan.sandboxing.sandbox_plan import (
     SandboxPlan,
     Seed,
     changed_columns,
     plan_sandbox,
     plan_seed,
 )
-from pyrqlite._plan.scans import ORDER_OF_ROWS
-from pyrqlite._plan.split import Split
-from pyrqlite._plan.syntax import resolution
-from pyrqlite._plan.terms import is_found_by_key
+from pyrqlite._plan.sandboxing.scans import ORDER_OF_ROWS
+from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS
+from pyrqlite._plan.write_splitting import Split
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind
@@ -269,7 +269,7 @@ class ReadPlan(Plan):
 class WritePlan(Plan):
     """The plan of an INSERT, REPLACE, UPDATE or DELETE, or of another statement that may change something."""
 
-    # The statements of the driver around it, once `_database/write.py` has sent it.
+    # The statements of the driver around it, once `_database/writes/autocommit.py` has sent it.
     form: Any = None
 
     @cached_property

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
 
-from pyrqlite._forks import with_lock
+from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.messages import Result
 from pyrqlite.errors import NotSupportedError
 

@@ -27,7 +27,7 @@ class Endpoint(NamedTuple):
     is_queued: bool = False
     # It answers a queued write only when that is applied.
     waits: bool = False
-    # The transaction runs with foreign keys off, or recursive triggers. These are no parameters: see `chains.py`.
+    # The transaction runs with foreign keys off, or recursive triggers. These are no parameters: see `_protocol/chained_transactions.py`.
     has_keys_off: bool = False
     has_recursion: bool = False
 

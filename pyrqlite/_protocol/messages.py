@@ -12,7 +12,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 
-from pyrqlite._protocol.errors import statement_error
+from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite.errors import DatabaseError, InternalError
 from pyrqlite.types import Value
 

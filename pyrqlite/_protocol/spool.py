@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._forks import cached_property, fork_barrier, with_lock
+from pyrqlite._fork_safety import cached_property, fork_barrier, with_lock
 from pyrqlite._protocol.messages import Item, Result, loads
 from pyrqlite.errors import OperationalError
 

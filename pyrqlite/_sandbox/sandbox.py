@@ -13,8 +13,9 @@ from typing import Any
 
 import apsw
 
-from pyrqlite._plan.covers import Layout, NeedsServer, Row, SandboxLost
-from pyrqlite._plan.schema_copy import SchemaCopy
+from pyrqlite._plan.binding.schema_copy import SchemaCopy
+from pyrqlite._plan.conflicts.predicate import Layout, Row
+from pyrqlite._plan.fallback import NeedsServer, SandboxLost
 from pyrqlite._sql.schema import Table
 from pyrqlite.types import Value
 

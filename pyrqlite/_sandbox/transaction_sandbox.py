@@ -15,15 +15,16 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._plan import alike
-from pyrqlite._plan.covers import Cover, Layout, NeedsServer, Row, SandboxLost, layouts_of
-from pyrqlite._plan.partial_copy import PLACEHOLDER, PartialCopy
-from pyrqlite._plan.sandbox_plan import SandboxPlan, Shows
-from pyrqlite._plan.schema_copy import empty_copy
-from pyrqlite._sandbox import hooks
-from pyrqlite._sandbox.attempt import Attempt, ClockReadings
-from pyrqlite._sandbox.ddl import Effect, run_ddl
-from pyrqlite._sandbox.loaded_covers import Checkpoint, LoadedCovers, Stale
+from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER, PartialCopy
+from pyrqlite._plan.binding.schema_copy import empty_copy
+from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, layouts_of
+from pyrqlite._plan.fallback import NeedsServer, SandboxLost
+from pyrqlite._plan.sandboxing import supported_sql
+from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan, Shows
+from pyrqlite._sandbox import constraint_hooks
+from pyrqlite._sandbox.ddl_effects import Effect, run_ddl
+from pyrqlite._sandbox.loaded_predicates import Checkpoint, LoadedCovers, Stale
+from pyrqlite._sandbox.run_result import Attempt, ClockReadings
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
@@ -42,7 +43,7 @@ class _Definitions:
 
     def __init__(self, schema: Schema) -> None:
         self.schema, self.layouts = schema, layouts_of(schema)
-        self.hooks = hooks.Hooks(schema, self.layouts.__getitem__)
+        self.hooks = constraint_hooks.Hooks(schema, self.layouts.__getitem__)
         # The tables that are prepared for writes, in order, with the DDL for it.
         self.hooked: dict[str, list[str]] = {}
         self.ready: set[tuple[str, bool]] = set()  # as `SandboxPlan.uses`
@@ -86,23 +87,26 @@ class TransactionSandbox:
             "SELECT name, narg FROM pragma_function_list WHERE builtin"
         )
         for name, count in known.fetchall():
-            if name not in alike.FUNCTIONS:  # it may be in a CHECK or a DEFAULT
+            if name not in supported_sql.FUNCTIONS:  # it may be in a CHECK or a DEFAULT
                 refuse = partial(TransactionSandbox._refuse, own, f"its table uses {name}()")
                 define(name, refuse, max(count, -1), deterministic=True)
         plain = apsw.Connection(":memory:")
-        for name in alike.GUARDED_FUNCTIONS:
+        for name in supported_sql.GUARDED_FUNCTIONS:
             define(
                 name,
                 partial(TransactionSandbox._on_guarded_call, own, plain, name),
                 deterministic=True,
             )
-        for name in alike.CLOCK_KEYWORDS:
+        for name in supported_sql.CLOCK_KEYWORDS:
             define(name, partial(TransactionSandbox._on_guarded_call, own, plain, name), 0)
-        define(hooks.NEED, partial(TransactionSandbox._on_hook, own))
-        define(hooks.REFUSE, partial(TransactionSandbox._refuse, own))
-        define(hooks.AUTOMATIC_KEY, partial(TransactionSandbox._on_automatic_key, own))
-        define(hooks.NEW_ROWID, partial(TransactionSandbox._on_new_rowid, own))
-        define(hooks.MAY_REPLACE, lambda *_: bool(own._attempt and own._attempt.plan.may_replace))
+        define(constraint_hooks.NEED, partial(TransactionSandbox._on_hook, own))
+        define(constraint_hooks.REFUSE, partial(TransactionSandbox._refuse, own))
+        define(constraint_hooks.AUTOMATIC_KEY, partial(TransactionSandbox._on_automatic_key, own))
+        define(constraint_hooks.NEW_ROWID, partial(TransactionSandbox._on_new_rowid, own))
+        define(
+            constraint_hooks.MAY_REPLACE,
+            lambda *_: bool(own._attempt and own._attempt.plan.may_replace),
+        )
         self._sqlite.set_progress_handler(
             partial(TransactionSandbox._on_tick, own), _INSTRUCTIONS_PER_TICK
         )
@@ -194,7 +198,7 @@ class TransactionSandbox:
         """Remove all hooks. The next ones are for this schema."""
         old = self._definitions
         for name, statements in old.hooked.items():
-            self._sqlite.execute(";".join(hooks.removal(old.layouts[name], statements)))
+            self._sqlite.execute(";".join(constraint_hooks.removal(old.layouts[name], statements)))
         self._definitions = _Definitions(schema)
 
     # Statements
@@ -295,7 +299,7 @@ class TransactionSandbox:
         """Give new rows implicit rowids that come after those of all rows on the server."""
         for name, rowid in rowids:
             layout = self._definitions.layouts[name]
-            values = rowid, hooks.FIRST_NEW_ROWID + (1 << 61)
+            values = rowid, constraint_hooks.FIRST_NEW_ROWID + (1 << 61)
             if not layout.table.triggers:
                 self._cursor.execute(layout.move, values)
                 continue
@@ -312,9 +316,11 @@ class TransactionSandbox:
     def _on_guarded_call(self, plain: apsw.Connection, function: str, *arguments: Any) -> Any:
         """Look at the values of a built-in function. It is hidden here, so another connection runs it."""
         result = _call(plain, function, arguments)
-        if (attempt := self._attempt) is not None and alike.reads_clock(function, arguments):
+        if (attempt := self._attempt) is not None and supported_sql.reads_clock(
+            function, arguments
+        ):
             result = attempt.readings.setdefault((function, *arguments), result)
-        if not alike.is_call_alike(function, arguments, result):
+        if not supported_sql.is_call_alike(function, arguments, result):
             self._refuse(f"the server may have another result of {function}() for its values")
         return result
 
@@ -330,7 +336,7 @@ class TransactionSandbox:
         layout, target = self._definitions.layouts[name], attempt.plan.target
         is_new = name in self._covers.made
         if (target and target.name == name) or (is_new and name not in self._covers.stale):
-            if not hooks.can_make_keys(layout, is_new=is_new):
+            if not constraint_hooks.can_make_keys(layout, is_new=is_new):
                 self._refuse(f"the server makes the keys of {name}")
             self._need_next_key(attempt, layout)
         elif any(each.fires_on("INSERT") for each in layout.table.triggers):

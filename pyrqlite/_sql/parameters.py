@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from pyrqlite._sql.splice import Edit, splice
+from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
 from pyrqlite.types import AS_THEY_ARE, Value
 

@@ -10,12 +10,12 @@ from itertools import pairwise
 from operator import call
 from typing import Any, TypeVar
 
-from pyrqlite._forks import cached_property
+from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import Source, sources_of
-from pyrqlite._sql.grammar.statements import parse_default, parse_definition
+from pyrqlite._sql.grammar.parser import parse_default, parse_definition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.volatile_functions import Source, sources_of
 
 T = TypeVar("T")
 N = TypeVar("N", bound=tree.Node)

@@ -6,13 +6,14 @@ The server sends only the tables that have changed: the driver tells it a checks
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from itertools import starmap
 from typing import Any
 
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.layout import one_line
+from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import (
     INTERNAL_PREFIX,
     Column,
@@ -23,6 +24,29 @@ from pyrqlite._sql.schema import (
     Trigger,
     View,
 )
+
+# Search the texts of tables for foreign keys with actions. The server has to do that, and it has no tree.
+
+_WORD = re.compile("[a-z0-9_]*")
+_ACTIONS = ("cascade", "set")
+
+
+class ActionSearch:
+    """A search for CASCADE or SET after a reference to one of these parents, folded. It may find more."""
+
+    def __init__(self, parents: Iterable[str]) -> None:
+        # This part of a name is the same in all quotes.
+        words = sorted({max(_WORD.findall(name), key=len) for name in parents})
+        # The patterns for GLOB, of which one matches such a text in lower case.
+        self.globs = [f"*references*{word}*{action}*" for word in words for action in _ACTIONS]
+        self._pattern = re.compile(
+            f"(?>.*?references).*(?:{'|'.join(words)}).*(?:{'|'.join(_ACTIONS)})", re.DOTALL
+        )
+
+    def may_find(self, definition: str) -> bool:
+        """Return whether the server may find a text. An extension may change what lower() does beyond ASCII."""
+        return bool(self._pattern.match(definition.lower())) or not definition.isascii()
+
 
 # The bytes of the definitions of the user's tables. A node makes sqlite_stat1 when it likes.
 SIZE_OF_TABLES = (

@@ -6,23 +6,37 @@ All but the tree is read from the tokens, so it is also known if the grammar doe
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import pairwise
 
-from pyrqlite._forks import cached_property
+from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql import tree
-from pyrqlite._sql.features import Feature, newest_feature
-from pyrqlite._sql.grammar.statements import parse_tokens
+from pyrqlite._sql.feature_versions import Feature, newest_feature
+from pyrqlite._sql.grammar.parser import parse_tokens
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import Placeholders, apply_templates, are_bound, bind
-from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.tokens import Token, TokenKind, significant
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.tokenizer import Token, TokenKind, significant
 from pyrqlite._sql.tree import Node
 from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
+
+# What the driver can tell about a statement for another kind of database, whose grammar it does not know.
+
+_READ = re.compile(
+    r"[\s(]*(SELECT|VALUES|SHOW|PRAGMA|SET|BEGIN|SAVEPOINT|RELEASE|ROLLBACK)\b", re.I
+)
+_WITH = re.compile(r"[\s(]*WITH\b", re.I)
+_WRITE = re.compile(r"\b(INSERT|UPDATE|DELETE|REPLACE|MERGE)\b", re.I)
+
+
+def may_write(sql: str) -> bool:
+    """Return whether the statement may change data. One that is not known counts as a write."""
+    return bool(_WRITE.search(sql)) if _WITH.match(sql) else not _READ.match(sql)
 
 
 class StatementKind(enum.Enum):

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any, Protocol
 
-from pyrqlite._sql.tokens import TokenKind, significant
+from pyrqlite._sql.tokenizer import TokenKind, significant
 from pyrqlite.errors import ProgrammingError
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pyrqlite._plan.access import Access
-from pyrqlite._transaction.steps import Write
+from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._transaction.log.steps import Write
 from pyrqlite.errors import PerformanceWarning, warn
 
 # The unit of cost is the time that it takes to fetch one row. These are estimates.

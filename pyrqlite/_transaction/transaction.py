@@ -14,34 +14,34 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from pyrqlite._cluster.names import ClusterMovedError
-from pyrqlite._database.dry_run import DryRun, dry_run
-from pyrqlite._database.locks import Lock
-from pyrqlite._database.mode import Isolation
-from pyrqlite._database.request import SqlRequest
-from pyrqlite._database.schema import schema_after
-from pyrqlite._database.session import Session
-from pyrqlite._database.tickets import WHOLE_DATABASE, named_lock
-from pyrqlite._forks import cached_property
-from pyrqlite._plan.clauses import names_in
-from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._cluster.dns_pinning import ClusterMovedError
+from pyrqlite._database.delivery.dry_run import DryRun, dry_run
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.leases import Lock
+from pyrqlite._database.schema_loader import schema_after
+from pyrqlite._database.state.session import Session
+from pyrqlite._database.state.transaction_mode import Isolation
+from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE, named_lock
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.statement_shape import only_adds
+from pyrqlite._plan.conflicts.regions import is_unspecified_rows
+from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._plan.regions import is_unspecified_rows
-from pyrqlite._plan.syntax import only_adds
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._transaction.answers import take_probe
-from pyrqlite._transaction.commit import Commit
 from pyrqlite._transaction.dry_run_cost import DryRunCost
-from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.migration import Migration
-from pyrqlite._transaction.read_set import Reliance, VersionProbe
-from pyrqlite._transaction.reflection import Reflection
-from pyrqlite._transaction.steps import Step, Write
-from pyrqlite._transaction.validate import has_doubts, validate
-from pyrqlite._transaction.workspace import Workspace
-from pyrqlite._transport.io import Flow
+from pyrqlite._transaction.log.read_set import Reliance, VersionProbe
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Step, Write
+from pyrqlite._transaction.log.version_probe import take_probe
+from pyrqlite._transaction.migration_lock import Migration
+from pyrqlite._transaction.reflection_cache import Reflection
+from pyrqlite._transaction.validation.commit import Commit
+from pyrqlite._transaction.validation.validate import has_doubts, validate
+from pyrqlite._transaction.workspace.workspace import Workspace
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
     DatabaseError,
     Error,
@@ -54,7 +54,7 @@ from pyrqlite.errors import (
 from pyrqlite.events import record_commit
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.connection_sandbox import ConnectionSandbox
+    from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
 T = TypeVar("T")
 _OF_STATEMENT = "_pyrqlite_statement"

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Protocol
 
-from pyrqlite._transport.io import HandshakeCut, NotSent, Request, Response
+from pyrqlite._transport.sans_io import HandshakeCut, NotSent, Request, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 

@@ -9,9 +9,9 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any, Protocol
 
-from pyrqlite._forks import fork_barrier, with_lock
+from pyrqlite._fork_safety import fork_barrier, with_lock
 from pyrqlite._transport import TransportOptions, reason
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     AnswerLost,
     Download,
     LocalFailure,
@@ -61,7 +61,7 @@ class _OtherProcess:
 
     def __init__(self, options: TransportOptions, url: str, password: str) -> None:
         with fork_barrier():
-            from pyrqlite._transport.threads import Urllib3Transport
+            from pyrqlite._transport.blocking import Urllib3Transport
 
         pair = base64.b64encode(f"process:{password}".encode()).decode()
         headers = {**options.headers, "Authorization": f"Basic {pair}"}

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
 
-from pyrqlite._forks import fork_barrier
+from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
     RESET_ON_CLOSE,
@@ -30,8 +30,9 @@ from pyrqlite._transport import (
     next_probe_delay,
     reason,
 )
+from pyrqlite._transport.dns import has_name, look_up
 from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     Address,
     AnswerLost,
     DeadlineExceeded,
@@ -42,11 +43,10 @@ from pyrqlite._transport.io import (
     Response,
     Watch,
 )
-from pyrqlite._transport.lookups import has_name, look_up
 from pyrqlite.node import Node
 
 if TYPE_CHECKING:
-    from pyrqlite._transport.transfer import Transfer
+    from pyrqlite._transport.file_transfer import Transfer
 
 T = TypeVar("T")
 # From one event loop to one node. If all are in use, further requests wait.
@@ -113,7 +113,7 @@ class AsyncioTransport:
     async def _send_in_thread(self, node: Node, request: Request) -> Response:
         """Send a request whose bodies are not held in memory. A cancellation ends it before it is raised."""
         with fork_barrier():
-            from pyrqlite._transport.transfer import Transfer
+            from pyrqlite._transport.file_transfer import Transfer
 
         if self._closed:
             raise NotSent("the connection was closed")

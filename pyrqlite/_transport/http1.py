@@ -8,7 +8,7 @@ from typing import NoReturn
 
 import httptools
 
-from pyrqlite._transport.io import Download, Headers, Response
+from pyrqlite._transport.sans_io import Download, Headers, Response
 from pyrqlite.node import EMBEDDED, Node
 
 # So many bytes may come in a row that are not part of the body.

@@ -14,7 +14,7 @@ from urllib3.exceptions import (
 )
 
 from pyrqlite._transport import TransportOptions, innermost, reason
-from pyrqlite._transport.io import PIECE, NotSent, Request, Response, Upload, sending_error
+from pyrqlite._transport.sans_io import PIECE, NotSent, Request, Response, Upload, sending_error
 from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import Node
 

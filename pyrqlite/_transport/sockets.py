@@ -14,8 +14,8 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import HTTPError
 
 from pyrqlite._transport import TransportOptions, connect_error, next_probe_delay
-from pyrqlite._transport.io import Address, NodeUnresponsive, NotSent, Request, Watch
-from pyrqlite._transport.lookups import has_name, look_up
+from pyrqlite._transport.dns import has_name, look_up
+from pyrqlite._transport.sans_io import Address, NodeUnresponsive, NotSent, Request, Watch
 from pyrqlite.node import Node
 
 # Linux gives each socket a number of its own. To ask for it takes a quarter of the time of fstat().

@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._database.session import DEFAULT
-from pyrqlite.admin import _backups, _operations
-from pyrqlite.admin._files import (
+from pyrqlite._database.state.session import DEFAULT
+from pyrqlite.admin import _node_operations
+from pyrqlite.admin._backup import backup_and_load
+from pyrqlite.admin._backup.backup_files import (
     File,
     FileUpload,
     Progress,
@@ -17,7 +18,7 @@ from pyrqlite.admin._files import (
     temporary_file,
     write_dump,
 )
-from pyrqlite.admin._operations import NodeChoice
+from pyrqlite.admin._node_operations import NodeChoice
 
 if TYPE_CHECKING:
     from pyrqlite.connection import Connection
@@ -45,14 +46,14 @@ class Admin:
 
         `wait` and `timeout` are in seconds. Raises OperationalError if the cluster does not answer.
         """
-        return self._run(_operations.nodes(self._session, wait, timeout))
+        return self._run(_node_operations.nodes(self._session, wait, timeout))
 
     def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
         """Return the leader.
 
         `wait` and `timeout` are in seconds. Raises NoLeaderError if there is none.
         """
-        return self._run(_operations.leader(self._session, wait, timeout))
+        return self._run(_node_operations.leader(self._session, wait, timeout))
 
     def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
@@ -63,7 +64,7 @@ class Admin:
 
         `timeout` is in seconds. Raises OperationalError if the node does not answer.
         """
-        return self._run(_operations.status(self._session, node, key, timeout))
+        return self._run(_node_operations.status(self._session, node, key, timeout))
 
     def ready(
         self,
@@ -77,7 +78,7 @@ class Admin:
 
         `wait` and `timeout` are in seconds.
         """
-        return self._run(_operations.ready(self._session, node, sync, wait, timeout))
+        return self._run(_node_operations.ready(self._session, node, sync, wait, timeout))
 
     def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
@@ -89,7 +90,7 @@ class Admin:
         - ProgrammingError: no node has this id, it leads already, or it is a read replica.
         - OutcomeUnknownError: the response was lost; another node may lead now.
         """
-        self._run(_operations.step_down(self._session, to, wait, timeout))
+        self._run(_node_operations.step_down(self._session, to, wait, timeout))
 
     def remove_node(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
         """Remove a node from the cluster. It keeps running, and answers reads with its old data.
@@ -98,7 +99,7 @@ class Admin:
 
         - ProgrammingError: no node has this id.
         """
-        self._run(_operations.remove_node(self._session, id, wait, timeout))
+        self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 
     def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
@@ -107,7 +108,7 @@ class Admin:
 
         `timeout` is in seconds. Raises OperationalError if the node does not answer.
         """
-        return self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
+        return self._run(_node_operations.snapshot(self._session, node, trailing_logs, timeout))
 
     def track(self, table: str | None = None) -> None:
         """Add triggers that log the changes of a table; without a name, of all tables, also of later ones.
@@ -119,14 +120,14 @@ class Admin:
         - ProgrammingError: there is no such table, it is a view or a virtual table, or a transaction is open.
         - AccessDeniedError: the user lacks the permission `query` or `execute`.
         """
-        self._run(_operations.track(self._session, table))
+        self._run(_node_operations.track(self._session, table))
 
     def untrack(self, table: str | None = None) -> None:
         """Remove the triggers of `track` from a table; without a name, from all.
 
         Raises ProgrammingError if a transaction is open.
         """
-        self._run(_operations.track(self._session, table, stop=True))
+        self._run(_node_operations.track(self._session, table, stop=True))
 
     def backup(
         self,
@@ -159,13 +160,17 @@ class Admin:
         - ProgrammingError: one of `tables` does not exist, or a program is using the old file.
         - NotSupportedError: SQL would not restore this database.
         """
-        form = _backups.BackupFormat(fmt, vacuum, compress, tables)
+        form = backup_and_load.BackupFormat(fmt, vacuum, compress, tables)
         with open_target(file) as target:
             if fmt == "sql":
                 with temporary_file() as copy:
-                    self._run(_backups.backup(self._session, form, copy, None, node, timeout))
+                    self._run(
+                        backup_and_load.backup(self._session, form, copy, None, node, timeout)
+                    )
                     return write_dump(copy, target, tables, compress, progress)
-            return self._run(_backups.backup(self._session, form, target, progress, node, timeout))
+            return self._run(
+                backup_and_load.backup(self._session, form, target, progress, node, timeout)
+            )
 
     def load(
         self,
@@ -189,9 +194,9 @@ class Admin:
         - NotSupportedError: the SQL would change the server's connection for good; nothing was sent.
         - OutcomeUnknownError: the response was lost; the message says what may have happened.
         """
-        _operations.check_no_transaction(self._session, "the database is replaced")
+        _node_operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:
-            self._run(_backups.load(self._session, FileUpload(source, progress), timeout))
+            self._run(backup_and_load.load(self._session, FileUpload(source, progress), timeout))
 
     def boot(
         self,
@@ -206,6 +211,8 @@ class Admin:
 
         The arguments and errors are those of `load`.
         """
-        _operations.check_no_transaction(self._session, "the database is replaced")
+        _node_operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:
-            self._run(_backups.boot(self._session, FileUpload(source, progress), node, timeout))
+            self._run(
+                backup_and_load.boot(self._session, FileUpload(source, progress), node, timeout)
+            )

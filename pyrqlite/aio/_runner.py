@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar
 
-from pyrqlite._forks import fork_barrier
-from pyrqlite._transport.io import (
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._transport.sans_io import (
     Flow,
     Request,
     Response,
@@ -20,7 +20,7 @@ from pyrqlite._transport.io import (
     TransportError,
     interrupt,
 )
-from pyrqlite.aio._groups import send_in_group
+from pyrqlite.aio._group_commit import send_in_group
 from pyrqlite.node import Node
 
 T = TypeVar("T")

@@ -9,10 +9,10 @@ from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.shared import Shared
+from pyrqlite._cluster.reference_counting import Shared
 from pyrqlite._transport import Transport
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.io import NotSent, Request, Response
+from pyrqlite._transport.sans_io import NotSent, Request, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 from pyrqlite.options import Options

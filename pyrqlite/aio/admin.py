@@ -9,9 +9,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._database.session import DEFAULT
-from pyrqlite.admin import _backups, _operations
-from pyrqlite.admin._files import (
+from pyrqlite._database.state.session import DEFAULT
+from pyrqlite.admin import _node_operations
+from pyrqlite.admin._backup import backup_and_load
+from pyrqlite.admin._backup.backup_files import (
     File,
     FileUpload,
     Progress,
@@ -20,7 +21,7 @@ from pyrqlite.admin._files import (
     temporary_file,
     write_dump,
 )
-from pyrqlite.admin._operations import NodeChoice
+from pyrqlite.admin._node_operations import NodeChoice
 
 if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection
@@ -46,14 +47,14 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.nodes`.
         """
-        return await self._run(_operations.nodes(self._session, wait, timeout))
+        return await self._run(_node_operations.nodes(self._session, wait, timeout))
 
     async def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
         """Return the leader.
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.leader`.
         """
-        return await self._run(_operations.leader(self._session, wait, timeout))
+        return await self._run(_node_operations.leader(self._session, wait, timeout))
 
     async def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
@@ -62,7 +63,7 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.status`.
         """
-        return await self._run(_operations.status(self._session, node, key, timeout))
+        return await self._run(_node_operations.status(self._session, node, key, timeout))
 
     async def ready(
         self,
@@ -76,7 +77,7 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.ready`.
         """
-        return await self._run(_operations.ready(self._session, node, sync, wait, timeout))
+        return await self._run(_node_operations.ready(self._session, node, sync, wait, timeout))
 
     async def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
@@ -85,7 +86,7 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.step_down`.
         """
-        await self._run(_operations.step_down(self._session, to, wait, timeout))
+        await self._run(_node_operations.step_down(self._session, to, wait, timeout))
 
     async def remove_node(
         self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT
@@ -94,7 +95,7 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.remove_node`.
         """
-        await self._run(_operations.remove_node(self._session, id, wait, timeout))
+        await self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 
     async def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
@@ -103,21 +104,23 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.snapshot`.
         """
-        return await self._run(_operations.snapshot(self._session, node, trailing_logs, timeout))
+        return await self._run(
+            _node_operations.snapshot(self._session, node, trailing_logs, timeout)
+        )
 
     async def track(self, table: str | None = None) -> None:
         """Add triggers that log the changes of a table; without a name, of all tables, also of later ones.
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.track`.
         """
-        await self._run(_operations.track(self._session, table))
+        await self._run(_node_operations.track(self._session, table))
 
     async def untrack(self, table: str | None = None) -> None:
         """Remove the triggers of `track` from a table; without a name, from all.
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.untrack`.
         """
-        await self._run(_operations.track(self._session, table, stop=True))
+        await self._run(_node_operations.track(self._session, table, stop=True))
 
     async def backup(
         self,
@@ -135,15 +138,17 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.backup`.
         """
-        form = _backups.BackupFormat(fmt, vacuum, compress, tables)
+        form = backup_and_load.BackupFormat(fmt, vacuum, compress, tables)
         async with _in_thread(open_target(file)) as target:
             if fmt == "sql":
                 async with _in_thread(temporary_file()) as copy:
-                    await self._run(_backups.backup(self._session, form, copy, None, node, timeout))
+                    await self._run(
+                        backup_and_load.backup(self._session, form, copy, None, node, timeout)
+                    )
                     write = partial(write_dump, copy, target, tables, compress)
                     return await _write_in_thread(write, progress)
             return await self._run(
-                _backups.backup(self._session, form, target, progress, node, timeout)
+                backup_and_load.backup(self._session, form, target, progress, node, timeout)
             )
 
     async def load(
@@ -158,9 +163,11 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.load`.
         """
-        _operations.check_no_transaction(self._session, "the database is replaced")
+        _node_operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
-            await self._run(_backups.load(self._session, FileUpload(source, progress), timeout))
+            await self._run(
+                backup_and_load.load(self._session, FileUpload(source, progress), timeout)
+            )
 
     async def boot(
         self,
@@ -175,10 +182,10 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.boot`.
         """
-        _operations.check_no_transaction(self._session, "the database is replaced")
+        _node_operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
             await self._run(
-                _backups.boot(self._session, FileUpload(source, progress), node, timeout)
+                backup_and_load.boot(self._session, FileUpload(source, progress), node, timeout)
             )
 
 

@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
 from pyrqlite._connection_base import BaseConnection
-from pyrqlite._database.attempts import Attempts
-from pyrqlite._database.database import Database, acquire, check_same_server, release
-from pyrqlite._database.read import last_write
-from pyrqlite._database.session import CallOptions, Outcome
-from pyrqlite._engine.at_once import read_at_once
-from pyrqlite._engine.control import (
+from pyrqlite._database.delivery.retry_guard import Attempts
+from pyrqlite._database.reads.query import last_write
+from pyrqlite._database.state.database import Database, acquire, check_same_server, release
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._engine.cluster_switch import release_own_locks
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.transaction_control import (
     abandon_block,
     close_block,
     commit_open,
@@ -24,13 +25,12 @@ from pyrqlite._engine.control import (
     pipelining,
     rollback,
 )
-from pyrqlite._engine.moves import release_own_locks
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._forks import fork_barrier
-from pyrqlite._logs import calls, left_records, logger
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._logging import calls, left_records, logger
+from pyrqlite._replica.fast_path import read_at_once
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite._watch import WatchedQuery
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run

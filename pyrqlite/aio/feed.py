@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from pyrqlite._database.changes.feed import Change
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._feed_base import BaseFeed
-from pyrqlite._transport.io import Flow
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._feed.change_stream import Change
+from pyrqlite._feed.feed_base import BaseFeed
+from pyrqlite._transport.sans_io import Flow
 
 if TYPE_CHECKING:
     from typing import Self

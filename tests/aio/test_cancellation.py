@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import OutcomeUnknownError, aio
-from pyrqlite._transport.io import NotSent, Request, Response
+from pyrqlite._transport.sans_io import NotSent, Request, Response
 from pyrqlite.aio import AsyncConnection
 from pyrqlite.node import Node
 

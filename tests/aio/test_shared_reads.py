@@ -16,11 +16,12 @@ import pytest
 
 import pyrqlite
 from pyrqlite import OperationalError, ProgrammingError, aio
-from pyrqlite._database import groups, own_writes
-from pyrqlite._database.shared_reads import MOST_ALONE
+from pyrqlite._database import group_commit
+from pyrqlite._database.reads.query import MOST_ALONE
+from pyrqlite._database.state import read_your_writes
+from pyrqlite._transport.blocking import Urllib3Transport
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.io import AnswerLost, Request, Response
-from pyrqlite._transport.threads import Urllib3Transport
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
 from pyrqlite.node import Node
 from tests.support.servers import RunningServer
 
@@ -198,7 +199,7 @@ def test_reads_that_ask_for_the_clock_share_too(
     run: Callable[[Test], None], wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
-        monkeypatch.setattr(own_writes, "_RESTART_SECONDS", -math.inf)
+        monkeypatch.setattr(read_your_writes, "_RESTART_SECONDS", -math.inf)
         found = await at_once(connection, *[rows(connection, BY_ID, [n]) for n in (2, 9, 1)])
         assert found == [[("2",)], [], [("Ada",)]]
         assert wire.members[MOST_ALONE:] == [3]
@@ -289,7 +290,7 @@ def test_a_deadline_ends_no_other_read(
     run: Callable[[Test], None], wire: Wire, server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
-        monkeypatch.setattr(groups, "_SHORTEST_TIMEOUT", 0.0)
+        monkeypatch.setattr(group_commit, "_SHORTEST_TIMEOUT", 0.0)
         hasty = await aio.connect(server.url, autocommit=True, deadline=0.2)
         first = [asyncio.create_task(rows(connection, BY_ID, [1])) for _ in range(MOST_ALONE)]
         late = asyncio.create_task(rows(hasty, BY_ID, [1]))
@@ -317,7 +318,7 @@ def test_only_equal_timeouts_share_a_load_of_the_schema(
 
 def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
     waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
-    send, join = Urllib3Transport.send, groups.Lanes.join
+    send, join = Urllib3Transport.send, group_commit.Lanes.join
 
     def held(transport: Urllib3Transport, node: Node, request: Request) -> Response:
         if request.path == "/db/query":
@@ -326,7 +327,7 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
             assert gate.wait(SECONDS)
         return send(transport, node, request)
 
-    def counted(lanes: groups.Lanes, member: groups.Member) -> bool:
+    def counted(lanes: group_commit.Lanes, member: group_commit.Member) -> bool:
         if not (has_turn := join(lanes, member)):
             waiting.release()
         return has_turn
@@ -339,8 +340,8 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
         connection.executescript(SCRIPT)
         expected = [*map(read, keys)]
         monkeypatch.setattr(Urllib3Transport, "send", held)
-        monkeypatch.setattr(groups.Lanes, "join", counted)
-        monkeypatch.setattr(groups._Lane, "is_slow", lambda _: False)
+        monkeypatch.setattr(group_commit.Lanes, "join", counted)
+        monkeypatch.setattr(group_commit._Lane, "is_slow", lambda _: False)
         with ThreadPoolExecutor(len(keys)) as pool:
             results = []
             for key in keys:

@@ -16,8 +16,8 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
 from pyrqlite import events, sqlite3
-from pyrqlite._database import versions
-from pyrqlite._protocol.chains import KEYS_OFF
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._protocol.chained_transactions import KEYS_OFF
 from pyrqlite._protocol.messages import Result
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.servers import RunningServer
@@ -237,8 +237,8 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 
 def test_the_time_of_a_write_with_keys_off_is_known() -> None:
     # By this time a later read finds out whether its node has the write.
-    note = versions.check_and_record(frozenset(), {}, 7, None)
+    note = version_table.check_and_record(frozenset(), {}, 7, None)
     items = KEYS_OFF.items([[note]])
     done, failed = (Result(None, [], [], None, 0, error) for error in (None, "failed"))
-    assert versions.written_time(items, [done] * len(items)) == 7
-    assert versions.written_time(items, [failed] * (len(items) - 1) + [done]) == 0
+    assert version_table.written_time(items, [done] * len(items)) == 7
+    assert version_table.written_time(items, [failed] * (len(items) - 1) + [done]) == 0

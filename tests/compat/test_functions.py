@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from pyrqlite._plan.covers import Limits
+from pyrqlite._plan.conflicts.predicate import Limits
 from tests.compat.conftest import Compare
 from tests.support.servers import RunningServer
 from tests.transactions.clients import counting
@@ -182,7 +182,9 @@ def test_the_commit_validates_the_rows(
 def test_only_the_needed_rows_are_fetched(
     connection: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.fetch.LARGEST_LIMITS", Limits(2, 1000))
+    monkeypatch.setattr(
+        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
+    )
     for narrow in (
         "SELECT shout(name) FROM customer JOIN sale ON customer = id WHERE id = '6f1e'",
         "SELECT id FROM customer WHERE id > '5' AND shout(name) <> ''",

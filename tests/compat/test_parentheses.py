@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from pyrqlite._plan.covers import Limits
+from pyrqlite._plan.conflicts.predicate import Limits
 from tests.compat.conftest import Compare
 from tests.transactions.clients import counting
 
@@ -48,7 +48,9 @@ def test_a_query_with_a_function(compare: Compare, monkeypatch: pytest.MonkeyPat
     compare(lambda each: each.create_function("same", 1, lambda value: value))
     for sources in WIDE:
         check(sources)
-    monkeypatch.setattr("pyrqlite._transaction.fetch.LARGEST_LIMITS", Limits(2, 1000))
+    monkeypatch.setattr(
+        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
+    )
     for sources in NARROW:
         check(sources)
 

@@ -175,7 +175,7 @@ def test_a_folder_that_cannot_be_written(
 ) -> None:
     FILE.unlink()
     refuse = Mock(side_effect=PermissionError)
-    monkeypatch.setattr("pyrqlite._compat.placeholder.open", refuse, raising=False)
+    monkeypatch.setattr("pyrqlite._facade.placeholder_file.open", refuse, raising=False)
     with redirect(FILE, filled.url):
         assert execute() == execute() == [(1,)]
     assert not FILE.exists()

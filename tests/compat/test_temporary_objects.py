@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from pyrqlite._plan.covers import Limits
+from pyrqlite._plan.conflicts.predicate import Limits
 from tests.compat.conftest import Compare
 from tests.transactions.clients import counting
 
@@ -178,7 +178,9 @@ def test_private_statements_send_nothing(connection: sqlite3.Connection) -> None
 def test_only_the_rows_of_its_keys_are_fetched(
     connection: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, others: int
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.fetch.LARGEST_LIMITS", Limits(2, 1000))
+    monkeypatch.setattr(
+        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
+    )
     connection.executescript(PICKED)
     connection.executemany(
         "INSERT INTO picked (id) VALUES (?)", [(f"k{n}",) for n in range(others)]

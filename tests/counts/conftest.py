@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pyrqlite._database import database
+from pyrqlite._database.state import database
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.fake_clock import FakeClock

@@ -14,7 +14,7 @@ from django.core.management import call_command
 from django.db import IntegrityError, transaction
 from django.db.models import F
 
-from pyrqlite._database.locks import MOST_TICKETS
+from pyrqlite._database.leases import MOST_TICKETS
 from tests.counts import catalog
 from tests.counts.meter import assert_linear, keys_off_is_slow
 

@@ -13,8 +13,8 @@ import pytest
 
 import pyrqlite
 import pyrqlite.aio
-from pyrqlite._plan.covers import Layout
-from pyrqlite._transaction import fetch, fetched_covers, workspace
+from pyrqlite._plan.conflicts.predicate import Layout
+from pyrqlite._transaction.workspace import predicate_queries, prefetch, workspace
 from tests.counts import catalog
 
 ROWS = 16_000
@@ -43,9 +43,9 @@ def test_each_turn_handles_a_part_of_the_rows(
 
         monkeypatch.setattr(owner, name, counted)
 
-    count(fetch, "unpack_rows", lambda texts: str(texts).count("old "))  # decoded
+    count(predicate_queries, "unpack_rows", lambda texts: str(texts).count("old "))  # decoded
     count(Layout, "identity", lambda _: 1)  # loaded
-    count(fetched_covers, "encode", lambda rows: str(rows).count("old "))  # compared
+    count(prefetch, "encode", lambda rows: str(rows).count("old "))  # compared
 
     def next_turn() -> None:
         if turns[-1]:

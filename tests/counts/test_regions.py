@@ -15,10 +15,10 @@ from django.db.models import F
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._database.local import file_freshness, node_file
-from pyrqlite._database.local import read as local_read
+from pyrqlite._replica import file_reader, freshness
+from pyrqlite._replica import replica_reads as local_read
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
 from tests.counts import catalog
@@ -48,9 +48,9 @@ def round_trips(cost: Cost) -> int:
 def test_a_checkout(
     url: str, options: dict[str, Any], expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", math.inf)
-    monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", math.inf)
+    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(local_read, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(local_read, "_SECONDS", 60.0)
     catalog.create(url, "article", 10)

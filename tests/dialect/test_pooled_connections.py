@@ -14,7 +14,7 @@ from sqlalchemy import Engine, create_engine, exc, text
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
 import pyrqlite
-from pyrqlite._transport.io import Request, RequestKind, Response
+from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.counts.meter import measure
 from tests.dialect.conftest import MakeEngine

@@ -12,7 +12,7 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite._protocol.errors import is_sqlite_error
+from pyrqlite._protocol.error_mapping import is_sqlite_error
 from rqlite_embedded.body import Statement
 from rqlite_embedded.database import Database
 from rqlite_embedded.execution import Bracket, Call, run_executes

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._plan.driver_tables import ROW_KEYS, create
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS, create
 from pyrqlite.connection import Connection
 from tests.exactly_once.proxy import Act, Proxy
 from tests.support.servers import RunningServer

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.discovery import LEADER_READ
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from tests.support.plain_http import send_once
 
 SECONDS = 20.0

@@ -15,16 +15,16 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._database.send_write import send_write
-from pyrqlite._database.session import call_options
-from pyrqlite._database.write_request import WriteForm
-from pyrqlite._engine.control import commit_open
+from pyrqlite._database.delivery.exactly_once import send_write
+from pyrqlite._database.delivery.write_request import WriteForm
+from pyrqlite._database.state.session import call_options
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._engine.transaction_control import commit_open
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer
-from pyrqlite._transport.io import AnswerLost, NotSent
+from pyrqlite._transport.sans_io import AnswerLost, NotSent
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader, results, session
 

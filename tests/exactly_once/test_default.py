@@ -12,12 +12,12 @@ import tenacity
 
 import pyrqlite
 from pyrqlite import OutcomeUnknownError, dbapi2, sqlite3
-from pyrqlite._database.send_write import send_write
-from pyrqlite._database.write_request import WriteForm
+from pyrqlite._database.delivery.exactly_once import send_write
+from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Answer
 from pyrqlite._runner import run
-from pyrqlite._transport.io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
 from pyrqlite.node import Node
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import Answering, Nodes, applied, no_leader, session

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite.connection import Connection
 from tests.exactly_once.conftest import Bank
 from tests.exactly_once.proxy import (

@@ -16,8 +16,8 @@ import tenacity
 
 import pyrqlite
 from pyrqlite import Error, OutcomeUnknownError
-from pyrqlite._engine.control import rollback
-from pyrqlite._transport.io import Request, RequestKind, Response
+from pyrqlite._engine.transaction_control import rollback
+from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.connection import Connection
 from pyrqlite.node import Node
 from tests.support.properties import STEP

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._database.idempotency_keys import IdempotencyKeys
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from tests.replicas.nodes import snapshot
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.servers import NodeFactory

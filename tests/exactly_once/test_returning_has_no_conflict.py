@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import OutcomeUnknownError
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from tests.exactly_once.conftest import Bank
 from tests.exactly_once.proxy import (
     APPLY,

@@ -14,14 +14,14 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._database.database import forget_clusters
-from pyrqlite._database.idempotency_keys import (
+from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._database.system_tables.idempotency_keys import (
     GENERATION_SECONDS,
     KEPT_GENERATIONS,
     MOST_RENEWALS,
     REFUSED,
 )
-from pyrqlite._plan.driver_tables import GENERATION, IDEMPOTENCY_KEYS
+from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
 from tests.counts.meter import measure
 from tests.exactly_once.proxy import (
     APPLY,

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError, aio
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.faults.clients import SECONDS, Operation, Tally, check, connecting
 from tests.faults.conftest import hosts_of

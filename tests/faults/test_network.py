@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import IntegrityError, OutcomeUnknownError
-from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import Connection
 from tests.faults.clients import Clients, check, connecting, write
 from tests.faults.conftest import Wired, hosts_of

@@ -20,10 +20,11 @@ from typing import Any
 from unittest import mock
 
 import pyrqlite
-from pyrqlite._database.changes import pages, triggers
-from pyrqlite._database.changes.feed_position import FeedPosition
-from pyrqlite._database.database import forget_clusters
-from pyrqlite._database.replica import follower
+from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._database.system_tables import capture_triggers
+from pyrqlite._feed import log_reader
+from pyrqlite._feed.position import FeedPosition
+from pyrqlite._replica import log_applier
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.feed.consumer import Consumer, download, opened, outside, tables_in
@@ -207,10 +208,10 @@ def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
     # Tiny pages cost many requests, and a replica that is more than a page behind downloads.
     rows, size = [(15, 10_000), (400, 3000), (150, 10_000), (400, 400), (400, 10_000)][seed % 5]
     with (
-        mock.patch.object(triggers, "KEPT_ROWS", 200 * (1 + seed % 3)),
-        mock.patch.multiple(pages, PAGE_ROWS=rows, PAGE_BYTES=size),
+        mock.patch.object(capture_triggers, "KEPT_ROWS", 200 * (1 + seed % 3)),
+        mock.patch.multiple(log_reader, PAGE_ROWS=rows, PAGE_BYTES=size),
         mock.patch.multiple(
-            follower, RETRY_SECONDS=0.01, _FIRST_PAUSE_SECONDS=0.0, _QUIET_SECONDS=0.0
+            log_applier, RETRY_SECONDS=0.01, _FIRST_PAUSE_SECONDS=0.0, _QUIET_SECONDS=0.0
         ),
         warnings.catch_warnings(action="ignore"),
         closing(pyrqlite.connect(url, autocommit=True)) as connection,

@@ -10,7 +10,7 @@ import apsw
 
 import pyrqlite
 from pyrqlite import quote_name
-from pyrqlite._database.replica.reader import POSITION
+from pyrqlite._replica.file_reader import POSITION
 from tests.feed.consumer import opened, user_tables
 from tests.replica_file.sites import replica_of
 from tests.support.rqlited import wait_until

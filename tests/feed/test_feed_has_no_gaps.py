@@ -11,9 +11,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, PositionLostError, ProgrammingError
-from pyrqlite._database.changes import pages
+from pyrqlite._feed import log_reader
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.feed.consumer import Consumer, begin, catch_up, download, outside, resets_in
 from tests.feed.fuzz import fuzz
@@ -41,7 +41,7 @@ def restore(url: str, file: bytes) -> None:
 def test_a_crash_after_each_change(
     url: str, consumer: Consumer, table: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pages, "PAGE_ROWS", 2)
+    monkeypatch.setattr(log_reader, "PAGE_ROWS", 2)
     keys = ["-9e999", "0.1", "'a'", "'B'", "'x''00'''", "x'00'"]
     outside(url, f"CREATE TABLE t {table}", *(f"INSERT INTO t VALUES ({k}, 1)" for k in keys))
     consumer.connection.admin.track()
@@ -203,7 +203,7 @@ def test_values_are_exact(url: str, consumer: Consumer, is_copy: bool) -> None:
 def test_a_page_is_limited_by_bytes(
     url: str, consumer: Consumer, is_copy: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pages, "PAGE_BYTES", 15_000)
+    monkeypatch.setattr(log_reader, "PAGE_BYTES", 15_000)
     outside(url, TABLE)
     consumer.connection.admin.track()
     if not is_copy:

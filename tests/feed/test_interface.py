@@ -17,7 +17,7 @@ import pytest
 import pyrqlite
 from pyrqlite import AccessDeniedError, Connection, ProgrammingError, aio
 from pyrqlite._cli import main
-from pyrqlite._database.changes import feed as feed_module
+from pyrqlite._feed import change_stream as feed_module
 from rqlite_embedded import EmbeddedServer, Options
 from tests.feed.consumer import outside
 from tests.support.rqlited import User, write_users

@@ -10,9 +10,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._database.changes import tracking, triggers
-from pyrqlite._database.schema import renewed_schema
-from pyrqlite._transport.io import Request
+from pyrqlite._database.schema_loader import renewed_schema
+from pyrqlite._database.system_tables import capture_triggers, tracked_tables
+from pyrqlite._transport.sans_io import Request
 from tests.feed.consumer import Consumer, begin, catch_up, download, opened, outside, resets_in
 from tests.transactions.clients import counting, query
 
@@ -129,14 +129,16 @@ def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) ->
     outside(url, TABLE, "CREATE TABLE u (a)")
     connection.admin.track()
     outside(url, "DROP TABLE t", TABLE)
-    untracks = [str(each) for each in tracking.untrack("t")]
+    untracks = [str(each) for each in tracked_tables.untrack("t")]
 
     def untrack(request: Request) -> None:
         if b"CREATE TRIGGER" in (request.body or b""):
             outside(url, *untracks)
 
     counting(connection).before = untrack
-    assert [*triggers.logged_tables(connection.run(renewed_schema(connection.session)))] == ["u"]
+    assert [
+        *capture_triggers.logged_tables(connection.run(renewed_schema(connection.session)))
+    ] == ["u"]
 
 
 @pytest.mark.parametrize("way", ["statements", "script", "transaction"])
@@ -180,7 +182,7 @@ def test_shadow_tables_get_no_triggers(url: str, consumer: Consumer) -> None:
 def test_the_log_trims_itself(
     url: str, consumer: Consumer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(triggers, "KEPT_ROWS", 10)
+    monkeypatch.setattr(capture_triggers, "KEPT_ROWS", 10)
     begin(url, consumer, TABLE, ROWS)
     for _ in range(4):
         outside(url, *["UPDATE t SET b = b + 1"] * 4)

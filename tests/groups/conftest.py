@@ -12,9 +12,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._database import groups
-from pyrqlite._database.database import _databases
-from pyrqlite._database.write_request import WriteRequest
+from pyrqlite._database import group_commit
+from pyrqlite._database.delivery.write_request import WriteRequest
+from pyrqlite._database.state.database import _databases
 from tests.exactly_once.proxy import Message, Proxy
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
@@ -30,14 +30,14 @@ class Gathering:
     def __init__(self, pool: ThreadPoolExecutor, kind: type) -> None:
         self._pool, self._kind = pool, kind
         self._joined = threading.Semaphore(0)
-        self.held: dict[Any, groups.Lanes] = {}
+        self.held: dict[Any, group_commit.Lanes] = {}
 
-    def join(self, lanes: groups.Lanes, member: groups.Member) -> bool:
+    def join(self, lanes: group_commit.Lanes, member: group_commit.Member) -> bool:
         if not isinstance(member.request.part, self._kind):
             return _JOIN(lanes, member)
         if member.lane not in self.held:
             self.held[member.lane] = lanes
-            lanes._lanes[member.lane] = groups._Lane(self)
+            lanes._lanes[member.lane] = group_commit._Lane(self)
         try:
             return _JOIN(lanes, member)
         finally:
@@ -52,7 +52,7 @@ class Gathering:
         return future
 
 
-_JOIN = groups.Lanes.join
+_JOIN = group_commit.Lanes.join
 
 
 @contextmanager
@@ -60,23 +60,23 @@ def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
     """Return a block at whose end the writes that wait are sent. It ends when all calls have."""
     with ThreadPoolExecutor(40) as pool, pytest.MonkeyPatch.context() as patch:
         made = Gathering(pool, kind)
-        patch.setattr(groups._Lane, "is_slow", lambda lane: False)
-        patch.setattr(groups.Lanes, "join", lambda *given: made.join(*given))
+        patch.setattr(group_commit._Lane, "is_slow", lambda lane: False)
+        patch.setattr(group_commit.Lanes, "join", lambda *given: made.join(*given))
         for database in _databases.values():
             patch.setattr(database, "writes", {made})
         try:
             yield made
         finally:
-            patch.setattr(groups.Lanes, "join", _JOIN)
+            patch.setattr(group_commit.Lanes, "join", _JOIN)
             for key, lanes in made.held.items():
-                if lanes is groups._lanes:
+                if lanes is group_commit._lanes:
                     _pass_turn(lanes, key)
                 else:
                     loop().call_soon_threadsafe(_pass_turn, lanes, key)
             pool.shutdown()
 
 
-def _pass_turn(lanes: groups.Lanes, key: Any) -> None:
+def _pass_turn(lanes: group_commit.Lanes, key: Any) -> None:
     with lanes._lock:
         carrier = lanes._pass_turn(key, lanes._lanes[key])
     lanes._start_carrier(carrier)

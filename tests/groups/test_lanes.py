@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from pyrqlite import _runner
-from pyrqlite._database import groups
-from pyrqlite._transport.io import (
+from pyrqlite._database import group_commit
+from pyrqlite._transport.sans_io import (
     AnswerLost,
     Flow,
     Interrupted,
@@ -33,7 +33,7 @@ from tests.support import worlds
 
 NODE = Node("http", "a", 4001)
 SECONDS = 20.0
-IS_SLOW = groups._Lane.is_slow
+IS_SLOW = group_commit._Lane.is_slow
 
 
 class Word:
@@ -121,17 +121,17 @@ class Callers:
 
 @pytest.fixture(params=[False, True], ids=["threads", "tasks"])
 def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callers]:
-    made, join = Callers(request.param), groups.Lanes.join
+    made, join = Callers(request.param), group_commit.Lanes.join
 
-    def counted(lanes: groups.Lanes, member: groups.Member) -> bool:
+    def counted(lanes: group_commit.Lanes, member: group_commit.Member) -> bool:
         try:
             return join(lanes, member)
         finally:
             made.joined.release()
 
-    monkeypatch.setattr(groups.Lanes, "join", counted)
+    monkeypatch.setattr(group_commit.Lanes, "join", counted)
     # Members still wake up as often as ever, but no request is ever slow.
-    monkeypatch.setattr(groups._Lane, "is_slow", lambda _: False)
+    monkeypatch.setattr(group_commit._Lane, "is_slow", lambda _: False)
     monkeypatch.setattr(Word, "kind", object())
     yield made
     assert made.requests.empty()
@@ -169,7 +169,7 @@ def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
 def test_a_full_group_does_not_wait_for_the_one_before(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(groups, "MOST_MEMBERS", 2)
+    monkeypatch.setattr(group_commit, "MOST_MEMBERS", 2)
     first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
     first.answer()
     assert {answered(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
@@ -189,7 +189,7 @@ def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any])
 
 
 def test_a_slow_request_loses_the_turn(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(groups._Lane, "is_slow", IS_SLOW)
+    monkeypatch.setattr(group_commit._Lane, "is_slow", IS_SLOW)
     stuck, [waiting] = callers.behind_one(b"a")
     assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
     stuck.answer()
@@ -275,7 +275,7 @@ def echo(_: Node, request: Request) -> Response:
 def at_once(callers: Callers, word: bytes) -> bytes:
     """Send a word from this thread, which must not have to wait."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.delattr(groups.Lanes, "seconds_to_wait")
+        patch.delattr(group_commit.Lanes, "seconds_to_wait")
         return _runner.run(callers.flow(word), echo)
 
 

@@ -19,8 +19,8 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._database.groups import Alike
-from pyrqlite._plan.driver_tables import VERSIONS
+from pyrqlite._database.group_commit import Alike
+from pyrqlite._plan.binding.system_table_names import VERSIONS
 from tests.exactly_once.proxy import (
     APPLY,
     Message,
@@ -159,7 +159,7 @@ def test_an_open_transaction_sees_the_note_of_a_member(site: Site, write: str) -
         reader.execute("SELECT n FROM t WHERE id = ?", [key]).fetchall()
     reader.execute("INSERT INTO warm VALUES (2)")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("pyrqlite._transaction.commit._MAX_UNCHECKED_SECONDS", 1e9)
+        patch.setattr("pyrqlite._transaction.validation.commit._MAX_UNCHECKED_SECONDS", 1e9)
         together([site.write("INSERT INTO warm VALUES (3)"), site.write(write)])
         with pytest.raises(SerializationError):
             reader.commit()
@@ -329,7 +329,7 @@ def test_a_deadline_ends_only_its_member(site: Site) -> None:
     site.create(TABLE)
     site.proxy.script(APPLY, around(wait_for_hasty, forward, bool))
     with pytest.MonkeyPatch.context() as patch, gathering() as group:
-        patch.setattr("pyrqlite._database.groups._SHORTEST_TIMEOUT", 0.0)
+        patch.setattr("pyrqlite._database.group_commit._SHORTEST_TIMEOUT", 0.0)
         hasty = group.add(site.write(INSERT, [1], deadline=0.5, exactly_once=False))
         patient = group.add(site.write(INSERT, [2], exactly_once=False))
     assert patient.result()[0] == 1

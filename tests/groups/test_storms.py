@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
-from pyrqlite._database import groups
+from pyrqlite._database import group_commit
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import AnswerLost, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import AnswerLost, Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.groups.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
 from tests.replicas.nodes import differing_tables, replay, rows, settle
@@ -53,13 +53,13 @@ def cluster(nodes: RqlitedCluster) -> RqlitedCluster:
 @pytest.fixture
 def sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """How many members each group has had."""
-    found, request = list[int](), groups.Group.request
+    found, request = list[int](), group_commit.Group.request
 
-    def counted(group: groups.Group, watch: Any) -> Request:
+    def counted(group: group_commit.Group, watch: Any) -> Request:
         found.append(len(group.members))
         return request(group, watch)
 
-    monkeypatch.setattr(groups.Group, "request", counted)
+    monkeypatch.setattr(group_commit.Group, "request", counted)
     return found
 
 

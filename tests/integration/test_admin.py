@@ -25,7 +25,7 @@ from pyrqlite import (
     UnreachableError,
     aio,
 )
-from pyrqlite.admin._checks import SqliteCheck, check_complete, database_size
+from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size
 from tests.integration.conftest import Connect
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh

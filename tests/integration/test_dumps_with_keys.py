@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
-from pyrqlite.admin._files import StatementsUpload
+from pyrqlite.admin._backup.backup_files import StatementsUpload
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import RunningServer
 

@@ -102,12 +102,12 @@ def test_slow_calls(sql: bool, is_shown: bool, caplog: pytest.LogCaptureFixture)
 
 
 def test_opentelemetry(server: RunningServer, world: World) -> None:
-    pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
+    pytest.importorskip("contrib.opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
     from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-    from pyrqlite.opentelemetry import PyrqliteInstrumentor
+    from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
 
     exporter, provider = InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -138,12 +138,12 @@ def test_opentelemetry(server: RunningServer, world: World) -> None:
 
 @pytest.mark.parametrize("sql", [False, True])
 def test_span_of_an_error_has_sql_only_if_asked(sql: bool) -> None:
-    pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
+    pytest.importorskip("contrib.opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
     from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-    from pyrqlite.opentelemetry import PyrqliteInstrumentor
+    from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
 
     exporter, provider = InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))

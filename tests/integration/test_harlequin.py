@@ -13,7 +13,7 @@ from tests.support.servers import RunningServer
 pytest.importorskip("harlequin", reason="harlequin is not installed")
 from harlequin.exception import HarlequinConnectionError, HarlequinQueryError
 
-from pyrqlite.harlequin import RqliteAdapter
+from pyrqlite.contrib.harlequin import RqliteAdapter
 
 
 def test_session(server: RunningServer) -> None:

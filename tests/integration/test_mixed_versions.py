@@ -11,7 +11,8 @@ import pyrqlite
 from pyrqlite import Connection, DeterminismWarning, NotSupportedError
 from pyrqlite._cluster.discovery import nodes_in
 from pyrqlite._cluster.node_info import NodeInfo
-from pyrqlite._database import all_nodes, node_versions
+from pyrqlite._database.state import server_versions
+from pyrqlite._database.writes import feature_gate
 from pyrqlite._sql.statement import parse
 from tests.counts.meter import measure
 from tests.support.servers import Server, fresh
@@ -49,7 +50,7 @@ def cluster(embedded_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterato
     fresh(embedded_server.url)
     with closing(pyrqlite.connect(embedded_server.url, autocommit=True)) as connection:
         made = Cluster(connection)
-        monkeypatch.setattr(node_versions, "nodes_in", made.nodes_in)
+        monkeypatch.setattr(server_versions, "nodes_in", made.nodes_in)
         connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, x REAL, doc TEXT)")
         connection.execute("INSERT INTO t VALUES (1, 0.5, '[]')")
         yield made
@@ -103,7 +104,7 @@ def test_new_sql_is_refused(cluster: Cluster) -> None:
 
 
 def test_new_ddl_needs_a_recent_list(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(all_nodes, "_RECENT_SECONDS", 0.0)
+    monkeypatch.setattr(feature_gate, "_RECENT_SECONDS", 0.0)
     cluster.version = OLD
     with pytest.raises(NotSupportedError):
         cluster.connection.execute(NEW_DDL)

@@ -13,10 +13,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
-from pyrqlite._transport.io import Request, Response
-from pyrqlite._transport.transfer import Transfer
+from pyrqlite._transport.file_transfer import Transfer
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.admin import Admin
-from pyrqlite.admin._files import FileUpload
+from pyrqlite.admin._backup.backup_files import FileUpload
 from pyrqlite.local_cluster import LocalCluster
 from pyrqlite.node import Node
 from tests.integration.conftest import Connect
@@ -251,7 +251,9 @@ def test_election_during_the_load(
 
 def test_backup_is_cut_once(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
     problems = iter(["it is cut", None])
-    monkeypatch.setattr("pyrqlite.admin._checks.SqliteCheck.problem", lambda _: next(problems))
+    monkeypatch.setattr(
+        "pyrqlite.admin._backup.integrity.SqliteCheck.problem", lambda _: next(problems)
+    )
     assert main(["load", server.url, write(SHOP)]) == 0
 
 

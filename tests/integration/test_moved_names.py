@@ -14,8 +14,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import aio
-from pyrqlite._transport.io import AnswerLost, Request, Response
-from pyrqlite._transport.threads import Urllib3Transport
+from pyrqlite._transport.blocking import Urllib3Transport
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
 from tests.support.rqlited import NodeOptions, User

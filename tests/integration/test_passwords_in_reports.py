@@ -29,7 +29,7 @@ import tests.django  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import aio, dbapi2, sqlite3
 from pyrqlite.admin import verify
-from pyrqlite.harlequin import RqliteAdapter
+from pyrqlite.contrib.harlequin import RqliteAdapter
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.rqlited import User, write_users
 

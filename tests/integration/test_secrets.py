@@ -26,7 +26,7 @@ from django_rqlite.settings import connection_parameters
 from pyrqlite import InterfaceError, dbapi2, sqlite3
 from pyrqlite._cli import main
 from pyrqlite.admin import verify
-from pyrqlite.harlequin import RqliteAdapter
+from pyrqlite.contrib.harlequin import RqliteAdapter
 from tests.integration.conftest import Files
 
 REFUSALS = (

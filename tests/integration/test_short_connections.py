@@ -19,7 +19,7 @@ from sqlalchemy import NullPool, create_engine
 
 import pyrqlite
 from pyrqlite import aio
-from pyrqlite._cluster.shared import MOST_IDLE
+from pyrqlite._cluster.reference_counting import MOST_IDLE
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.counts.meter import measure
 from tests.faults.wires import Wire

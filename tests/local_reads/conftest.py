@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database.local import file_freshness, node_file
-from pyrqlite._database.local import read as local_read
+from pyrqlite._replica import file_reader, freshness
+from pyrqlite._replica import replica_reads as local_read
 from tests.support.fake_clock import FakeClock
 from tests.support.rqlited import RqlitedNode
 from tests.support.servers import fresh
@@ -25,10 +25,10 @@ CREATE INDEX line_t ON line (t);
 @pytest.fixture(autouse=True)
 def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """On a busy machine no time ends either, so that the file answers whatever it can."""
-    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS_IN_LOOP", 1e6)
-    monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)  # tests share the file of a node
+    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
+    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)  # tests share the file of a node
     monkeypatch.setattr(local_read, "_SECONDS", 60.0)
     fake_clock.be_fast()
 

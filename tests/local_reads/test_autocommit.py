@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyrqlite
-from pyrqlite import InterfaceError, _file_poller
-from pyrqlite._database.local import file_freshness, node_file
+from pyrqlite import InterfaceError
+from pyrqlite._replica import file_reader, freshness, poller
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.transactions.clients import Connect, counting, query
 
@@ -94,7 +94,7 @@ def test_the_leader_is_asked_for_its_clock_from_time_to_time(
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
-    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e-9)
+    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e-9)
     connection.session.database.local._valid_until = 0  # type: ignore[union-attr]
     query(connection, BY_KEY, 1)
     assert "/db/query" in sent.paths
@@ -103,7 +103,7 @@ def test_the_leader_is_asked_for_its_clock_from_time_to_time(
 def test_a_thread_asks_for_the_clock_while_the_file_is_in_use(
     connect: Connect, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_freshness.FileFreshness, "poll_seconds", 0.01)
+    monkeypatch.setattr(freshness.FileFreshness, "poll_seconds", 0.01)
     connection = connect(local=path, connect_timeout=78)  # it shares no older thread
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
@@ -111,7 +111,7 @@ def test_a_thread_asks_for_the_clock_while_the_file_is_in_use(
     assert local is not None
     local._valid_until = 0
     wait_until(local.knows_clock, what="the thread has asked")
-    monkeypatch.setattr(_file_poller, "_IDLE_SECONDS", 0)
+    monkeypatch.setattr(poller, "_IDLE_SECONDS", 0)
     wait_until(lambda: not local._has_poller, what="the thread has ended")
 
 
@@ -221,7 +221,7 @@ def test_a_restarted_node(rqlited_factory: Any) -> None:
     by_key = "SELECT n FROM t WHERE id = ?"
     for number in (1, 2):
         assert query(connection, by_key, 1) == [(number - 1,)]
-        generation = node_file.acquire(path).generation
+        generation = file_reader.acquire(path).generation
         node.kill()
         node.restart()
         node.wait_ready()
@@ -229,7 +229,7 @@ def test_a_restarted_node(rqlited_factory: Any) -> None:
 
         def is_read_again(generation: int = generation, number: int = number) -> bool:
             assert query(connection, by_key, 1) == [(number,)]
-            return node_file.acquire(path).generation > generation
+            return file_reader.acquire(path).generation > generation
 
         wait_until(is_read_again, what="the file is read again")
     connection.close()
@@ -239,7 +239,7 @@ def test_a_backup_is_loaded(
     connect: Connect, path: str, rqlited_node: RqlitedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The database, its clock and its file are replaced by older ones."""
-    monkeypatch.setattr("pyrqlite._database.local.read._PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr("pyrqlite._replica.replica_reads._PAUSE_SECONDS", 0.0)
     connection = connect(local=path)
     for name in ("old", "new"):
         connection.execute("REPLACE INTO t (id, name) VALUES (1, ?)", (name,))

@@ -10,10 +10,10 @@ import apsw
 import pytest
 
 from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
-from pyrqlite._database.local import file_freshness
-from pyrqlite._database.local.read import poll
+from pyrqlite._replica import freshness
+from pyrqlite._replica.replica_reads import poll
 from pyrqlite._runner import run
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.support.rqlited import RqlitedNode
 from tests.support.worlds import one_world
@@ -112,7 +112,7 @@ def test_writes_of_others(
     elif cause == "an opening":
         reopen(late)
     else:
-        monkeypatch.setattr(file_freshness, "monotonic", lambda: 1e12)
+        monkeypatch.setattr(freshness, "monotonic", lambda: 1e12)
     assert query(late, READ) == [("new",)]
 
 
@@ -145,7 +145,7 @@ def test_it_needs_the_clock_of_a_leader_that_has_applied_all(
         assert level == "linearizable"
         raise OperationalError("no leader")
 
-    monkeypatch.setattr("pyrqlite._database.local.read.send_query", fail)
+    monkeypatch.setattr("pyrqlite._replica.replica_reads.send_query", fail)
     reopen(late)
     assert query(late, READ) == [("node",)]
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database import locks
-from pyrqlite._database.local import node_file
+from pyrqlite._database import leases
+from pyrqlite._replica import file_reader
 from tests.support.rqlited import RqlitedCluster
 from tests.transactions import workload
 from tests.transactions.clients import connecting
@@ -38,11 +38,11 @@ def test_is_serializable(
     seed: int, connections: list[Connection], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        locks, "_OPTIONAL_SECONDS", -1.0
+        leases, "_OPTIONAL_SECONDS", -1.0
     )  # who waits for a lock would keep the others from going on
     *opened, other = connections
     workload.create(other)
-    files = [node_file.acquire(each.options.local or "") for each in opened]
+    files = [file_reader.acquire(each.options.local or "") for each in opened]
     before = sum(file.answers for file in files)
     running = workload.clients(opened, seed, workload.OPERATIONS, 15)
     workload.interleave(running, seed)
@@ -51,4 +51,4 @@ def test_is_serializable(
     assert sum(transaction.committed for transaction in history) >= 15
     assert sum(file.answers for file in files) > before
     for file in files:
-        node_file.release(file)
+        file_reader.release(file)

@@ -7,7 +7,7 @@ from urllib.parse import quote
 from sqlalchemy import create_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
-from pyrqlite._database.local import node_file
+from pyrqlite._replica import file_reader
 from tests.support.rqlited import RqlitedNode
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect
@@ -30,7 +30,7 @@ class Line(Base):
 def test_get(rqlited_node: RqlitedNode, connect: Connect, path: str) -> None:
     connect().execute("INSERT INTO line VALUES (1, 2, 3)")
     engine = create_engine(f"rqlite://{rqlited_node.http_address}/?local={quote(path)}")
-    file = node_file.acquire(path)
+    file = file_reader.acquire(path)
     before = file.answers
     with Session(engine) as session:
         line = session.get(Line, 1)
@@ -41,4 +41,4 @@ def test_get(rqlited_node: RqlitedNode, connect: Connect, path: str) -> None:
         assert line.n == 4
         assert file.answers == before + 2
     engine.dispose()
-    node_file.release(file)
+    file_reader.release(file)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._transaction import local_file
-from pyrqlite._transaction.read_set import Reliance
+from pyrqlite._replica import optimistic_reads
+from pyrqlite._transaction.log.read_set import Reliance
 from tests.transactions.clients import Connect, counting, query
 
 BY_KEY = "SELECT name FROM t WHERE id = ?"
@@ -166,7 +166,7 @@ def test_reads_of_two_times(local: Connection, connect: Connect, changed: int) -
 def test_very_many_reads_are_not_kept(
     local: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    monkeypatch.setattr(local_file, limit, 3)
+    monkeypatch.setattr(optimistic_reads, limit, 3)
     for number in range(10):
         query(local, BY_KEY, number)
     assert local.session.transaction is not None

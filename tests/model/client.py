@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from pyrqlite._sandbox.functions import Function
+from pyrqlite._client_objects.python_functions import Function
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
 from tests.support.worlds import ASYNCIO, SYNC

@@ -11,22 +11,22 @@ from unittest import mock
 import apsw
 
 import pyrqlite
-from pyrqlite._database.database import forget_clusters
-from pyrqlite._database.local import node_file
-from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._replica import file_reader
+from pyrqlite._replica.freshness import ReplicaFreshness
 from tests.support.plain_http import send_once
 
 # No time ends, so that the load of the machine does not decide who answers.
 _PATIENCE = {
-    "local.file_freshness.CLOCK_SECONDS": 1e6,
-    "local.node_file._MOST_SECONDS": 1e6,
-    "local.node_file._MOST_SECONDS_IN_LOOP": 1e6,
-    "local.node_file._PAUSE_SECONDS": 0.0,
-    "local.read._PAUSE_SECONDS": 0.0,
-    "local.read._SECONDS": 60.0,
-    "replica.follower.POLL_SECONDS": 1e6,
-    "replica.follower.RETRY_SECONDS": 0.02,
-    "replica.follower._FIRST_PAUSE_SECONDS": 0.0,
+    "freshness.CLOCK_SECONDS": 1e6,
+    "file_reader._MOST_SECONDS": 1e6,
+    "file_reader._MOST_SECONDS_IN_LOOP": 1e6,
+    "file_reader._PAUSE_SECONDS": 0.0,
+    "replica_reads._PAUSE_SECONDS": 0.0,
+    "replica_reads._SECONDS": 60.0,
+    "log_applier.POLL_SECONDS": 1e6,
+    "log_applier.RETRY_SECONDS": 0.02,
+    "log_applier._FIRST_PAUSE_SECONDS": 0.0,
 }
 _VERSIONS = "_pyrqlite_versions"
 
@@ -36,7 +36,7 @@ class File:
 
     def __init__(self, url: str, stack: ExitStack) -> None:
         for name, value in _PATIENCE.items():
-            stack.enter_context(mock.patch(f"pyrqlite._database.{name}", value))
+            stack.enter_context(mock.patch(f"pyrqlite._replica.{name}", value))
         stack.enter_context(mock.patch.object(ReplicaFreshness, "warn"))  # of each download
         self.path = str(Path(stack.enter_context(TemporaryDirectory())).resolve() / "file")
         self.mode = "follow"
@@ -48,7 +48,7 @@ class File:
     @property
     def answers(self) -> int:
         """How many reads it has answered."""
-        reader = node_file._files.get(self.path)
+        reader = file_reader._files.get(self.path)
         return reader.answers if reader else 0
 
     def update(self, newest: int) -> None:

@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from unittest import mock
 
 import pyrqlite
-from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.state.database import forget_clusters
 from tests.model.client import Client
 from tests.model.local_file import FILES, File
 from tests.model.model import Model
@@ -32,7 +32,7 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
         # The program says which transactions are old, and not the load of the machine.
         # Waits stay real, so that the lock keeper does its rounds.
         clock = FakeClock()
-        stack.enter_context(mock.patch("pyrqlite._clock.now", clock.now))
+        stack.enter_context(mock.patch("pyrqlite._monotonic.now", clock.now))
         run = Run(program, urls, counts, stack)
         for step in program.steps:
             clock.advance(step.pause)

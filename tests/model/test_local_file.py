@@ -33,17 +33,17 @@ def on_file(mode: Mode, *lines: str) -> Program:
 
 SABOTAGES = {
     "its reads run again at the leader": Sabotage(
-        "_transaction.commit.Commit._last_look",
+        "_transaction.validation.commit.Commit._last_look",
         returns([]),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
     ),
     "so do its fetches": Sabotage(
-        "_transaction.log.Log.mark_follower_read",
+        "_transaction.log.statement_log.Log.mark_follower_read",
         returns(None),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"),
     ),
     "reads that wait become steps": Sabotage(
-        "_transaction.run.log_waiting",
+        "_transaction.statements.dispatch.log_waiting",
         returns(None),
         on_file(
             "serializable",
@@ -51,17 +51,17 @@ SABOTAGES = {
         ),
     ),
     "its time moves only with the same rows": Sabotage(
-        "_transaction.local_file.encode",
+        "_replica.optimistic_reads.encode",
         returns(b""),
         on_file("autocommit", "0 begin", f"0 {GET}", "1 UPDATE t SET n = 9", f"0 {OTHER}"),
     ),
     "it has no sqlite_sequence": Sabotage(
-        "_plan.local_read._INTERNAL",
+        "_replica.eligibility._INTERNAL",
         (),
         on_file("autocommit", "0 SELECT seq FROM sqlite_sequence"),
     ),
     "the leader confirms an error": Sabotage(
-        "_transaction.fetched_covers.FetchedCovers.has_follower_rows",
+        "_transaction.workspace.prefetch.FetchedCovers.has_follower_rows",
         False,
         on_file("serializable", f"1 {WORD}", "0 lag", "shell DELETE FROM word", f"0 {WORD}"),
     ),

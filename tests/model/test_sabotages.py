@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import SerializationError
-from pyrqlite._database.outcome import Outcome
+from pyrqlite._database.state.outcome import Outcome
 from tests.model.histories import random_program
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker
@@ -82,12 +82,12 @@ MINE, FILL = "0 CREATE TEMP TABLE mine (k, v)", "0 INSERT INTO mine SELECT id, n
 TRANSACTION = "_transaction.transaction.Transaction"
 SABOTAGES = {
     "unknown is unknown": Sabotage(
-        "_database.outcome.ConnectionState.defer_rowid",
+        "_database.state.outcome.ConnectionState.defer_rowid",
         returns(None),
         history("serializable", "0 add", f"0 {WORD}", f"0 {ROWID}"),
     ),
     "keys follow time": Sabotage(
-        "_database.reservations.key_to_follow",
+        "_database.writes.key_reservation.key_to_follow",
         flow_returns(0),
         history(
             "serializable",
@@ -97,7 +97,7 @@ SABOTAGES = {
         ),
     ),
     "a write holds for its schema": Sabotage(
-        "_database.schema.fingerprint",
+        "_database.schema_loader.fingerprint",
         returns(None),
         history(
             "serializable",
@@ -109,7 +109,7 @@ SABOTAGES = {
         ),
     ),
     "a restore ends transactions": Sabotage(
-        "_database.versions.raise_watermark",
+        "_database.system_tables.version_table.raise_watermark",
         lambda clock: ["DELETE FROM _pyrqlite_versions WHERE ? < 0", clock.next()],
         history(
             "serializable",
@@ -124,12 +124,12 @@ SABOTAGES = {
         ),
     ),
     "what was told is compared": Sabotage(
-        "_transaction.digest.Digest.matches",
+        "_transaction.log.digest.Digest.matches",
         returns(True),
         history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
     ),
     "own rows are validated": Sabotage(
-        "_transaction.read.validates_own_rows",
+        "_transaction.statements.transaction_read.validates_own_rows",
         returns(False),
         history("read committed", f"0 {RAISE}", f"0 {GET}", f"1 {RAISE}", "0 commit"),
     ),
@@ -140,10 +140,10 @@ SABOTAGES = {
     ),
     "failed stays failed": Sabotage(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
     "the commit asserts versions": Sabotage(
-        "_transaction.log.Log.asserted", returns({}), STALE_READ
+        "_transaction.log.statement_log.Log.asserted", returns({}), STALE_READ
     ),
     "a lone client has no conflict": Sabotage(
-        "_transaction.commit.needs_replay",
+        "_transaction.validation.commit.needs_replay",
         mock.Mock(side_effect=SerializationError("no")),
         history("serializable", f"0 {RAISE}", "0 commit"),
     ),
@@ -153,12 +153,12 @@ SABOTAGES = {
         history("read committed", f"0 {CLAIM}", f"1 {RAISE}", "0 commit"),
     ),
     "a split write is one statement": Sabotage(
-        "_transaction.split.run_split",
+        "_transaction.statements.split_write.run_split",
         row_by_row,
         history("serializable", "0 INSERT INTO link SELECT id, 3 - id FROM t"),
     ),
     "a split write does not see its own changes": Sabotage(
-        "_plan.split._sees_own_changes",
+        "_plan.write_splitting._sees_own_changes",
         returns(False),
         history(
             "serializable",
@@ -167,22 +167,22 @@ SABOTAGES = {
         ),
     ),
     "first rows make up for changed ones": Sabotage(
-        "_sandbox.loaded_covers.LoadedCovers.note_write",
+        "_sandbox.loaded_predicates.LoadedCovers.note_write",
         returns(None),
         history("serializable", "0 DELETE FROM t WHERE id = 1", f"0 {CLAIM}"),
     ),
     "a function sees the rows of the commit": Sabotage(
-        "_transaction.log.Log.asserted",
+        "_transaction.log.statement_log.Log.asserted",
         returns({}),
         history("serializable", "0 UPDATE t SET tag = py(n)", f"1 {RAISE}", "0 commit"),
     ),
     "TEMP follows a rollback": Sabotage(
-        "_sandbox.connection_sandbox.ConnectionSandbox.rollback",
+        "_client_objects.connection_sandbox.ConnectionSandbox.rollback",
         lambda sandbox: sandbox.commit(),
         history("autocommit", MINE, "0 begin", FILL, "0 rollback", "0 SELECT * FROM mine"),
     ),
     "TEMP follows a savepoint": Sabotage(
-        "_sandbox.connection_sandbox.ConnectionSandbox.rollback_to",
+        "_client_objects.connection_sandbox.ConnectionSandbox.rollback_to",
         returns(None),
         history(
             "autocommit",
@@ -190,7 +190,7 @@ SABOTAGES = {
         ),
     ),
     "known is known": Sabotage(
-        "_database.outcome.ConnectionState.record",
+        "_database.state.outcome.ConnectionState.record",
         lambda state, _: state.forget(),
         history("serializable", "0 add", f"0 {ROWID}"),
     ),
@@ -213,7 +213,9 @@ def test_model_notices_a_missing_replay(checker: Checker) -> None:
     program = history("serializable", f"0 {unusual}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
     with SABOTAGES["the commit asserts versions"].applied():
         assert checker.difference(program) is None
-        with Sabotage("_transaction.commit.needs_replay", returns(False), program).applied():
+        with Sabotage(
+            "_transaction.validation.commit.needs_replay", returns(False), program
+        ).applied():
             assert checker.difference(program)
 
 
@@ -235,7 +237,9 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         tuple(Step(0, "execute", sql) for sql in texts),
         ("autocommit",),
     )
-    with Sabotage("_database.outcome.ConnectionState.record", returns(None), program).applied():
+    with Sabotage(
+        "_database.state.outcome.ConnectionState.record", returns(None), program
+    ).applied():
         difference = checker.difference(program)
         assert difference
         source = checker.report(program, difference)

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from pyrqlite._plan.sandbox_plan import Shows, plan_sandbox
+from pyrqlite._plan.sandboxing.sandbox_plan import Shows, plan_sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from tests.model.program import Call, Mode, Program, Step
 from tests.model.search import Checker
@@ -276,9 +276,9 @@ ATTACKS = {
     ),
 }
 
-DEPENDENCIES = "_transaction.dependencies.Dependencies"
+DEPENDENCIES = "_transaction.workspace.read_dependencies.Dependencies"
 SANDBOX = "_sandbox.transaction_sandbox"
-HOOKS = "_sandbox.hooks.Hooks"
+HOOKS = "_sandbox.constraint_hooks.Hooks"
 
 
 def plan_that_shows_nothing(*arguments: Any) -> object:
@@ -294,24 +294,24 @@ def reset_only_once(sandbox: TransactionSandbox, reset: Any = TransactionSandbox
 SABOTAGES = {
     "unique index on some rows": (f"{SANDBOX}.TransactionSandbox.whole_tables", frozenset({"t"})),
     "next transaction": (f"{SANDBOX}.TransactionSandbox.reset", reset_only_once),
-    "claim a job": ("_plan.sandbox_writes.depends_on_order", returns(False)),
+    "claim a job": ("_plan.sandboxing.supported_writes.depends_on_order", returns(False)),
     "shown row changes": (f"{DEPENDENCIES}._show", returns(None)),
     "updated row is deleted": ("_plan.plan.plan_sandbox", plan_that_shows_nothing),
     "rows go through a trigger": (f"{DEPENDENCIES}._with_sources", lambda _, own: [*own]),
-    "returned row changes": ("_transaction.fetched_covers._are_same", returns(True)),
+    "returned row changes": ("_transaction.workspace.prefetch._are_same", returns(True)),
     "INSTEAD OF": (f"{SANDBOX}.TransactionSandbox.mark_stale", returns(None)),
-    "read without a row": ("_plan.sandbox_plan._is_only_by_key", returns(True)),
-    "large table": ("_transaction.fetch._text", returns("")),
+    "read without a row": ("_plan.sandboxing.sandbox_plan._is_only_by_key", returns(True)),
+    "large table": ("_transaction.workspace.predicate_queries._text", returns("")),
     "unique value": (f"{HOOKS}.duplicates", returns([])),
     "parent": (f"{HOOKS}.parents", returns([])),
     "children": (f"{HOOKS}.children", returns([])),
-    "collation of OLD": ("_plan.scans.compare_alike", returns(True)),
+    "collation of OLD": ("_plan.sandboxing.scans.compare_alike", returns(True)),
     "automatic key in a trigger": (
         f"{SANDBOX}.TransactionSandbox._on_automatic_key",
         returns(None),
     ),
-    "rowids": ("_plan.scans.Scans._check_rowids", returns(None)),
-    "rows of an undone write": ("_sandbox.loaded_covers.truncate", returns(None)),
+    "rowids": ("_plan.sandboxing.scans.Scans._check_rowids", returns(None)),
+    "rows of an undone write": ("_sandbox.loaded_predicates.truncate", returns(None)),
     "key of an undone write": (f"{DEPENDENCIES}._show", returns(None)),
 }
 

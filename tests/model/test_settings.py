@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pyrqlite._transaction.commit import Commit
+from pyrqlite._transaction.validation.commit import Commit
 from tests.model.histories import random_program
 from tests.model.program import Program, Step
 from tests.model.search import Checker

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite._database.local import file_freshness, node_file
-from pyrqlite._database.replica import follower, wait
+from pyrqlite._replica import file_reader, freshness, log_applier, replica_reads
 from tests.replica_file.sites import Site
 from tests.support.fake_clock import FakeClock
 from tests.support.servers import RunningServer, Server
@@ -17,14 +16,14 @@ from tests.support.servers import RunningServer, Server
 @pytest.fixture(autouse=True)
 def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """On a busy machine no time ends either."""
-    monkeypatch.setattr(file_freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS_IN_LOOP", 1e6)
-    monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(follower, "POLL_SECONDS", 1e6)
-    monkeypatch.setattr(follower, "RETRY_SECONDS", 0.02)
-    monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(wait, "WAIT_SECONDS", 60.0)
+    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
+    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(log_applier, "POLL_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)
+    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 60.0)
 
 
 @pytest.fixture

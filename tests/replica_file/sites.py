@@ -9,8 +9,8 @@ from typing import Any, Self
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._database.database import forget_clusters
-from pyrqlite._database.replica.freshness import ReplicaFreshness
+from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._replica.freshness import ReplicaFreshness
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
 from tests.support.servers import fresh

@@ -26,8 +26,8 @@ SHOP = """
 import sys
 import django
 from django.conf import settings
-from pyrqlite._database.local import file_freshness, node_file
-from pyrqlite._database.replica import follower, wait
+from pyrqlite._replica import freshness as file_freshness; from pyrqlite._replica import file_reader
+from pyrqlite._replica import log_applier as follower; from pyrqlite._replica import replica_reads
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import counting
 

@@ -18,10 +18,10 @@ import pytest
 import tenacity
 
 import pyrqlite
-from pyrqlite._database.replica import download, follower, lock_file, wait
-from pyrqlite._database.replica.file import Copy, ReplicaFile
-from pyrqlite._database.replica.paths import APPLICATION_ID
-from pyrqlite._transport.io import LocalFailure, Request
+from pyrqlite._replica import download, lock_file, log_applier, replica_reads
+from pyrqlite._replica.file_writer import Copy, ReplicaFile
+from pyrqlite._replica.path_check import APPLICATION_ID
+from pyrqlite._transport.sans_io import LocalFailure, Request
 from rqlite_embedded import EmbeddedServer, Options
 from tests.replica_file.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
 from tests.support.rqlited import User, wait_until, write_users
@@ -187,8 +187,8 @@ def test_a_full_disk(
 def test_the_pause_after_a_failed_download_is_no_news(
     any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 1e6)
-    monkeypatch.setattr(follower, "RETRY_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "RETRY_SECONDS", 1e6)
     monkeypatch.setattr(download._Sink, "write", Mock(side_effect=LocalFailure("disk is full")))
     connection = any_site.connect()
     assert query(connection, ROWS) == [(1, 0)]
@@ -206,7 +206,7 @@ def test_no_read_waits_for_a_process_that_hangs(
     connection, _ = any_site.warm()
     other = lock_file.LockFile(str(any_site.path))
     wait_until(other.try_lock, what="the lock is free")
-    monkeypatch.setattr(wait, "WAIT_SECONDS", 0.001)
+    monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 0.001)
     connection.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == query(connection, ROWS) == [(1, 1)]
     assert len(warnings_in(caplog)) == 1

@@ -17,8 +17,8 @@ from pathlib import Path
 import django, sqlalchemy
 from django.conf import settings
 from sqlalchemy.ext.asyncio import create_async_engine
-from pyrqlite._database.local import node_file
-from pyrqlite._database.replica import wait
+from pyrqlite._replica import file_reader
+from pyrqlite._replica import replica_reads
 from pyrqlite.events import listeners
 from tests.support.rqlited import wait_until
 

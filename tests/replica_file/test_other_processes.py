@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database.replica.lock_file import mark_write
+from pyrqlite._replica.lock_file import mark_write
 from tests.replica_file.sites import ROWS, Site
 from tests.transactions.clients import query
 
@@ -20,8 +20,8 @@ import django
 from django.conf import settings
 from django.core.signals import request_started
 from django.db import connection
-from pyrqlite._database.local import file_freshness
-from pyrqlite._database.replica import follower, wait
+from pyrqlite._replica import freshness
+from pyrqlite._replica import log_applier as follower; from pyrqlite._replica import replica_reads
 
 _, url, path = sys.argv
 file_freshness.CLOCK_SECONDS = follower.POLL_SECONDS = wait.WAIT_SECONDS = 1e3

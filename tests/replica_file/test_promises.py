@@ -14,9 +14,9 @@ from sqlalchemy import create_engine, text
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite._database.changes.pages import LogReader
-from pyrqlite._database.replica import follower, freshness
-from pyrqlite._database.replica.file import Copy
+from pyrqlite._feed.log_reader import LogReader
+from pyrqlite._replica import freshness, log_applier
+from pyrqlite._replica.file_writer import Copy
 from tests.replica_file.sites import ROWS, Site, downloads, from_file, replica_of
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
@@ -85,7 +85,7 @@ def test_a_transaction_sees_earlier_own_writes(any_site: Site) -> None:
 
 @pytest.mark.slow
 def test_polls_run_in_the_background(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(follower, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(log_applier, "POLL_SECONDS", 0.01)
     connection, sent = any_site.warm()
     senders: set[str] = set()
     sent.before = lambda _: senders.add(threading.current_thread().name)
@@ -238,7 +238,7 @@ def test_eight_processes_share_one_download_and_one_poll(
         assert connection.execute(ROWS, at_least=written.value).fetchall() == [(1, 1)]
         assert reader.answers == before + 1
 
-    count(follower, "download", copies)
+    count(log_applier, "download", copies)
     count(LogReader, "read_page", polls)
     connection = any_site.connect()
     workers = [context.Process(target=work, daemon=True) for _ in range(8)]

@@ -11,11 +11,11 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite._database.changes import pages
-from pyrqlite._database.replica import follower
-from pyrqlite._database.replica.file import Copy, ReplicaFile
-from pyrqlite._database.replica.lock_file import LockFile
-from pyrqlite._transport.io import Request
+from pyrqlite._feed import log_reader
+from pyrqlite._replica import log_applier
+from pyrqlite._replica.file_writer import Copy, ReplicaFile
+from pyrqlite._replica.lock_file import LockFile
+from pyrqlite._transport.sans_io import Request
 from tests.replica_file.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
@@ -152,7 +152,7 @@ def test_keys_and_values_arrive_exactly(site: Site) -> None:
 def test_pages_are_committed_together(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     site.writer.executemany("INSERT INTO t VALUES (?, 0)", [(n,) for n in range(2, 200)])
     connection, sent = site.warm()
-    monkeypatch.setattr(pages, "PAGE_ROWS", 2)
+    monkeypatch.setattr(log_reader, "PAGE_ROWS", 2)
     site.writer.execute("UPDATE t SET n = 1 WHERE id <= 6")
     with closing(apsw.Connection(str(site.path), apsw.SQLITE_OPEN_READONLY)) as file:
         sums = []
@@ -167,7 +167,7 @@ def test_pages_are_committed_together(site: Site, monkeypatch: pytest.MonkeyPatc
 def test_a_large_backlog_means_a_download(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     any_site.writer.executemany("INSERT INTO t VALUES (?, 0)", [(n,) for n in range(2, 200)])
     connection, sent = any_site.warm()
-    monkeypatch.setattr(pages, "PAGE_ROWS", 2)
+    monkeypatch.setattr(log_reader, "PAGE_ROWS", 2)
     any_site.writer.execute("UPDATE t SET n = 1 WHERE id <= 30")
     any_site.assert_same(connection)
     assert downloads(sent) == 1
@@ -207,8 +207,8 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
 
 @pytest.mark.slow
 def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(follower, "_FIRST_PAUSE_SECONDS", 0.001)
-    monkeypatch.setattr(follower, "_QUIET_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 0.001)
+    monkeypatch.setattr(log_applier, "_QUIET_SECONDS", 1e6)
     connection, sent = any_site.warm()
     lock_file = LockFile(str(any_site.path))
     for doubled in (0.002, 0.004):

@@ -16,7 +16,7 @@ import apsw
 import pytest
 
 import pyrqlite
-from pyrqlite._database.replica.lock_file import LockFile
+from pyrqlite._replica.lock_file import LockFile
 from tests.local_reads.worker import ACCOUNTS, SCHEMA
 from tests.replica_file.sites import from_file
 from tests.support.rqlited import NodeOptions, wait_until

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._cluster.send import send_request
-from pyrqlite._database import tickets
-from pyrqlite._transport.io import Request
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._transport.sans_io import Request
 
-_TAKE = tickets.take(0, ())[0]
-_COME_BACK = tickets.come_back(0, tickets.WHOLE_DATABASE)[0]
-_ENDS = {tickets.release([0])[0], tickets.forget(range(0), ())[0]}
+_TAKE = lock_tickets.take(0, ())[0]
+_COME_BACK = lock_tickets.come_back(0, lock_tickets.WHOLE_DATABASE)[0]
+_ENDS = {lock_tickets.release([0])[0], lock_tickets.forget(range(0), ())[0]}
 
 
 @dataclass
@@ -71,7 +71,7 @@ def busy_writer(
         return send_request(cluster, request)
 
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
-        patch.setattr("pyrqlite._database.session.send_request", send)
+        patch.setattr("pyrqlite._database.state.session.send_request", send)
         yield traffic
     assert traffic.inserts
     assert not traffic.is_locked

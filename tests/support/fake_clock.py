@@ -8,16 +8,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
-from pyrqlite import _clock
+from pyrqlite import _monotonic
 
-_real_wait = _clock.wait
+_real_wait = _monotonic.wait
 
 
 class FakeClock:
     """It stands still, so each transaction is young, and no lock is held for long."""
 
     def __init__(self) -> None:
-        self._time = _clock.now()
+        self._time = _monotonic.now()
         self._step = 0.0
         self.is_installed = False
 
@@ -49,10 +49,10 @@ def installed_clock() -> Iterator[FakeClock]:
     """Give the driver a FakeClock."""
     clock = FakeClock()
     with (
-        mock.patch.object(_clock, "now", clock.now),
-        mock.patch.object(_clock, "wait", clock.wait),
+        mock.patch.object(_monotonic, "now", clock.now),
+        mock.patch.object(_monotonic, "wait", clock.wait),
         # This age is that of a request, whose times also put it in order with others.
-        mock.patch("pyrqlite._database.own_writes._RESTART_SECONDS", math.inf),
+        mock.patch("pyrqlite._database.state.read_your_writes._RESTART_SECONDS", math.inf),
     ):
         clock.is_installed = True
         try:

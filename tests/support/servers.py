@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Protocol
 
-from pyrqlite._database.database import forget_clusters
+from pyrqlite._database.state.database import forget_clusters
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 

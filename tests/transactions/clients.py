@@ -10,13 +10,13 @@ from typing import Any
 from unittest import mock
 
 from pyrqlite import Connection
-from pyrqlite._transaction.commit import Commit
-from pyrqlite._transaction.dependencies import Dependencies
-from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.read_set import ReadSet
-from pyrqlite._transaction.steps import Write
+from pyrqlite._transaction.log.read_set import ReadSet
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.validation.commit import Commit
+from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.support.worlds import SYNC, World, replace_transport
 
@@ -64,7 +64,7 @@ def without_assertions() -> Iterator[None]:
         mock.patch.object(Log, "asserted", return_value={}),
         mock.patch.object(ReadSet, "has_one_time", True),
         mock.patch.object(ReadSet, "has_doubts", return_value=False),
-        mock.patch("pyrqlite._transaction.commit.needs_replay", return_value=False),
+        mock.patch("pyrqlite._transaction.validation.commit.needs_replay", return_value=False),
         mock.patch.object(Commit, "_last_look", return_value=[]),
         mock.patch.object(Dependencies, "shows_doubted", return_value=False),
         mock.patch.object(Write, "check"),

@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, DatabaseError, RowcountWarning
-from pyrqlite._transaction.dependencies import Dependencies
 from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 
 ROW = "INSERT INTO part VALUES (1, 'a', 1, 0.1 + 0.2, x'61')"
 RESET = f"""

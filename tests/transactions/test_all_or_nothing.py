@@ -20,7 +20,7 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._transport.io import Request
+from pyrqlite._transport.sans_io import Request
 from pyrqlite.errors import UncommittedWarning
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer

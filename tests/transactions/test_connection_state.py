@@ -15,7 +15,7 @@ from pyrqlite import (
     NotSupportedError,
     SerializationError,
 )
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.support.worlds import SYNC, World, asyncio_is_slow, replace_transport
 from tests.transactions.clients import Connect, Counting, counting, query

@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError
-from pyrqlite._database import tickets
-from pyrqlite._database.locks import MOST_TICKETS
-from pyrqlite._database.session import send_repeatable
-from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._database.leases import MOST_TICKETS
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
 from tests.support.rqlited import wait_until
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
@@ -133,8 +133,8 @@ def test_a_circle_by_way_of_a_name_ends(one: Connection, connect: Connect, clock
     double(one, 1)
     two.execute("BEGIN")
     two.lock("z")
-    all_rows = two.session.database.locks.join(tickets.ALL_ROWS)
-    two.run(send_repeatable(two.session, [tickets.take(all_rows.id, all_rows.names)]))
+    all_rows = two.session.database.locks.join(lock_tickets.ALL_ROWS)
+    two.run(send_repeatable(two.session, [lock_tickets.take(all_rows.id, all_rows.names)]))
     clock.each_round = lambda: keep(two)
     with pytest.raises(SerializationError, match="deadlock"):
         one.lock("z")

@@ -8,11 +8,11 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection, IntegrityError, OperationalError
-from pyrqlite._database import tickets
-from pyrqlite._database.session import send_repeatable
-from pyrqlite._database.versions import GATE
-from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
-from pyrqlite._transport.io import Request
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._database.system_tables.version_table import GATE
+from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
+from pyrqlite._transport.sans_io import Request
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.support.worlds import one_world
@@ -155,7 +155,7 @@ def test_a_refused_writer_goes_before_the_next_lock(
 
 def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Connection) -> None:
     """Else under load each writer would take a ticket, for good."""
-    other.run(send_repeatable(other.session, [tickets.take(7, tickets.ONE_WRITE)]))
+    other.run(send_repeatable(other.session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
     holder.commit()
     assert gate(other) == 0
 
@@ -195,7 +195,7 @@ def test_a_node_that_refuses_the_commit_opens_the_gate_too(
 
 
 def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) -> None:
-    other.run(send_repeatable(other.session, [tickets.take(7, tickets.WHOLE_DATABASE)]))
+    other.run(send_repeatable(other.session, [lock_tickets.take(7, lock_tickets.WHOLE_DATABASE)]))
     sent = counting(holder)
 
     def touch_the_row(request: Request) -> None:

@@ -12,7 +12,7 @@ import requests
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, NotSupportedError
-from pyrqlite._protocol.chains import KEYS_OFF
+from pyrqlite._protocol.chained_transactions import KEYS_OFF
 from rqlite_embedded import EmbeddedServer, Options
 
 FAMILY = """

@@ -131,7 +131,7 @@ def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> N
 def test_an_undone_insert_among_too_many_steps_to_keep(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log._MOST_READ_ONLY_STEPS", 1)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_STEPS", 1)
     one.execute("SAVEPOINT s")
     one.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("ROLLBACK TO s")
@@ -147,13 +147,13 @@ def test_a_write_whose_schema_another_thread_replaces(
     """By its old schema the write would not note the value for the new index."""
 
     def interrupted(*arguments: Any) -> Any:
-        monkeypatch.setattr("pyrqlite._database.write.prepare", prepare)
+        monkeypatch.setattr("pyrqlite._database.writes.autocommit.prepare", prepare)
         one.execute("CREATE INDEX by_a ON t(a)")
         one.commit()
         assert query(one, "SELECT * FROM t WHERE a = 1") == []
         return prepare(*arguments)
 
-    monkeypatch.setattr("pyrqlite._database.write.prepare", interrupted)
+    monkeypatch.setattr("pyrqlite._database.writes.autocommit.prepare", interrupted)
     other.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("INSERT INTO k VALUES ('done', 1)")
     with pytest.raises(SerializationError):

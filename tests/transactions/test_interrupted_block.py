@@ -16,8 +16,8 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from pyrqlite._transaction.commit import Commit
-from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.validation.commit import Commit
 from tests.support.servers import RunningServer
 
 

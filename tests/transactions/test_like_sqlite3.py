@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, OperationalError
-from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer

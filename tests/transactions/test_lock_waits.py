@@ -9,11 +9,12 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database import locks, tickets
-from pyrqlite._database.lock_queue import LocalQueue
-from pyrqlite._database.session import send_repeatable
-from pyrqlite._plan.driver_tables import QUEUE
-from pyrqlite._transport.io import Request, Sleep
+from pyrqlite._database import leases
+from pyrqlite._database.state.lock_queue import LocalQueue
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._transport.sans_io import Request, Sleep
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting
@@ -34,8 +35,8 @@ class Sleeps(list[float]):
 @pytest.fixture
 def sleeps(monkeypatch: pytest.MonkeyPatch) -> Sleeps:
     noted = Sleeps()
-    monkeypatch.setattr(locks, "Sleep", noted)
-    monkeypatch.setattr(locks, "BEAT_SECONDS", 60.0)
+    monkeypatch.setattr(leases, "Sleep", noted)
+    monkeypatch.setattr(leases, "BEAT_SECONDS", 60.0)
     return noted
 
 
@@ -66,7 +67,7 @@ def test_a_waiter_of_another_process_backs_off(
 ) -> None:
     one.lock("report")
     one.rollback()
-    other.run(send_repeatable(other.session, [tickets.take(7, ["lock report"])]))
+    other.run(send_repeatable(other.session, [lock_tickets.take(7, ["lock report"])]))
 
     def release_after_a_second(_: Request) -> None:
         if sum(sleeps) >= 1:

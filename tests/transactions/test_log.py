@@ -7,8 +7,8 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, IntegrityError, OperationalError, SerializationError
-from pyrqlite._transaction.read_set import Reliance
-from pyrqlite._transaction.steps import SavepointStep, Step, Write
+from pyrqlite._transaction.log.read_set import Reliance
+from pyrqlite._transaction.log.steps import SavepointStep, Step, Write
 from pyrqlite._transaction.transaction import Status, Transaction
 from tests.support.worlds import one_world
 from tests.transactions.clients import query
@@ -47,7 +47,7 @@ def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
 def test_endless_reads_are_bounded_and_still_validated(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log._MOST_READ_ONLY_STEPS", 4)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_STEPS", 4)
     fill(other, 20)
     for key in range(20):
         query(one, "SELECT stock FROM item WHERE id = ?", key)

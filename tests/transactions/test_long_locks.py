@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite import Connection, OperationalError, _lock_keeper, aio
-from pyrqlite._database import tickets
-from pyrqlite._database.session import send_repeatable
-from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite import Connection, OperationalError, _lease_renewal, aio
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._runner import run
-from pyrqlite._transport.io import Request, Response, SendAll, SendResult
+from pyrqlite._transport.sans_io import Request, Response, SendAll, SendResult
 from pyrqlite.node import Node, node_from_url
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
@@ -76,8 +76,8 @@ def test_many_dead_cost_no_more_than_one(
     level: str, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     one.lock("report")
-    dead = [tickets.take(each, tickets.WHOLE_DATABASE) for each in range(20)]
-    one.run(send_repeatable(one.session, [*dead, tickets.SET_GATE]))
+    dead = [lock_tickets.take(each, lock_tickets.WHOLE_DATABASE) for each in range(20)]
+    one.run(send_repeatable(one.session, [*dead, lock_tickets.SET_GATE]))
     connect(isolation_level=level).execute(INSERT)
     assert clock.now == 2
 
@@ -184,7 +184,7 @@ def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
 ) -> None:
     idle, waiter = connect(), connect(max_redirects=process)
     clock.each_round = lambda: keep(idle)
-    idle.session.contended_names = tickets.named_lock("report")
+    idle.session.contended_names = lock_tickets.named_lock("report")
     idle.execute("SELECT * FROM t")
     waiter.lock("report")
     assert 2 <= clock.now < 3
@@ -198,7 +198,7 @@ def test_the_lock_after_a_conflict_is_not_worth_a_long_wait(
     clock.each_round = lambda: keep(holder)
     holder.lock("report")
     before = query(other, f"SELECT ticket, number FROM {QUEUE}")
-    reader.session.contended_names = tickets.named_lock("report")
+    reader.session.contended_names = lock_tickets.named_lock("report")
     reader.execute("SELECT * FROM t")
     assert 3 <= clock.now < 4
     keep(holder)
@@ -250,7 +250,7 @@ def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
 ) -> None:
     holder, waiter = connect(), connect(lock_timeout=1)
     holder.lock("report")
-    waiter.session.contended_names = tickets.named_lock("another")
+    waiter.session.contended_names = lock_tickets.named_lock("another")
     waiter.execute("SELECT * FROM t")
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.lock("report")
@@ -263,8 +263,11 @@ def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
     [(old,)] = query(other, f"SELECT ticket FROM {QUEUE}")
     one.commit()
     one.lock("report")
-    restored = [tickets.take(old, tickets.WHOLE_DATABASE), tickets.take(7, ["foreign"])]
-    other.run(send_repeatable(other.session, [*restored, tickets.SET_GATE]))
+    restored = [
+        lock_tickets.take(old, lock_tickets.WHOLE_DATABASE),
+        lock_tickets.take(7, ["foreign"]),
+    ]
+    other.run(send_repeatable(other.session, [*restored, lock_tickets.SET_GATE]))
     keep(one)
     found = query(other, f"SELECT name, beats FROM {QUEUE} ORDER BY name")
     assert found == [("foreign", 0), ("lock report", 1)]
@@ -296,7 +299,7 @@ def test_the_keeper_asks_the_other_nodes_if_the_leader_is_silent(
 
     with monkeypatch.context() as patch:
         patch.setattr(session.cluster, "nodes", nodes)
-        flow = _lock_keeper.beat(session, {*session.database.locks.tickets()})
+        flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
         run(flow, session.cluster.transport.send, send_all=send_all)
     assert asked == [([leader], 0.5), (others, 0.5)]
 
@@ -304,14 +307,14 @@ def test_the_keeper_asks_the_other_nodes_if_the_leader_is_silent(
 @pytest.fixture
 def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threading.Thread]]]:
     """Let real threads keep the locks, and end them after the test. It returns those that run."""
-    monkeypatch.setattr(_lock_keeper, "BEAT_SECONDS", 0.05)
+    monkeypatch.setattr(_lease_renewal, "BEAT_SECONDS", 0.05)
     before = set(threading.enumerate())
 
     def running() -> list[threading.Thread]:
         return [each for each in {*threading.enumerate()} - before if "locks" in each.name]
 
     yield running
-    monkeypatch.setattr(_lock_keeper, "_IDLE_SECONDS", 0.0)
+    monkeypatch.setattr(_lease_renewal, "_IDLE_SECONDS", 0.0)
     wait_until(lambda: not running(), what="the end of the threads")
 
 
@@ -349,7 +352,7 @@ def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.Mon
         rounds.append(arguments)
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(_lock_keeper, "beat", fail)
+    monkeypatch.setattr(_lease_renewal, "beat", fail)
     holder = connect(max_redirects=12)
     holder.lock("report")
     wait_until(lambda: len(rounds) > 1, what="another round")

@@ -13,11 +13,11 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
-from pyrqlite._plan.covers import Cover
+from pyrqlite._plan.conflicts.predicate import Cover
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
-from pyrqlite._transaction.fetch import unpack_covers
-from pyrqlite._transaction.workspace import Workspace
+from pyrqlite._transaction.workspace.predicate_queries import unpack_covers
+from pyrqlite._transaction.workspace.workspace import Workspace
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import RunningServer, fresh
 from tests.support.worlds import one_world
@@ -271,7 +271,7 @@ def test_one_warning_names_the_cause(one: Connection) -> None:
 
 def larger_limits() -> Any:
     """As after many dry runs: the workspace runs the transaction again, with the writes that it had left out."""
-    return mock.patch("pyrqlite._transaction.workspace.scale_for", return_value=4)
+    return mock.patch("pyrqlite._transaction.workspace.workspace.scale_for", return_value=4)
 
 
 def test_deferred_violation_stays_when_limits_grow(

@@ -8,11 +8,11 @@ import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.send import send_request
-from pyrqlite._database import locks
-from pyrqlite._database.session import send_repeatable
-from pyrqlite._plan.driver_tables import QUEUE, VERSIONS
-from pyrqlite._transport.io import Flow, Request, Response, Sleep
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._database import leases
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
+from pyrqlite._transport.sans_io import Flow, Request, Response, Sleep
 from tests.support.fake_clock import FakeClock
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, query
@@ -127,7 +127,7 @@ def test_a_commit_that_waits_beyond_its_deadline_stays_failed(
     writer = connect(deadline=600, max_redirects=8)
     fill(one)
     writer.execute("INSERT INTO u(name) VALUES ('late')")
-    monkeypatch.setattr(locks, "Sleep", lambda _: Sleep(600))
+    monkeypatch.setattr(leases, "Sleep", lambda _: Sleep(600))
     for _ in range(2):
         with pytest.raises(OperationalError, match="deadline of 600 s"):
             writer.commit()
@@ -145,7 +145,7 @@ def test_a_waiting_write_is_not_sent_again_and_again(
         bodies.append(request.body or b"")
         return send_request(cluster, request)
 
-    monkeypatch.setattr("pyrqlite._database.session.send_request", send)
+    monkeypatch.setattr("pyrqlite._database.state.session.send_request", send)
     clock.each_round = lambda: keep(one) if clock.now < 12 else one.rollback()
     writer.execute("INSERT INTO u(name) VALUES (?)", ["a large value"])
     assert clock.now == 12
@@ -181,7 +181,7 @@ def test_a_migration_that_cannot_commit_any_more_is_not_kept(
         raise KeyboardInterrupt
 
     fill(one)
-    monkeypatch.setattr("pyrqlite._transaction.run.write_in", press_ctrl_c)
+    monkeypatch.setattr("pyrqlite._transaction.statements.dispatch.write_in", press_ctrl_c)
     with pytest.raises(KeyboardInterrupt):
         one.execute(INSERT)
     assert not one.session.database.locks.tickets()

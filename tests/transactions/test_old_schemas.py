@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, OperationalError
-from pyrqlite._transport.io import Request
+from pyrqlite._transport.sans_io import Request
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.support.worlds import one_world

@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._plan.schema_copy import SchemaCopy
+from pyrqlite._plan.binding.schema_copy import SchemaCopy
 
 TABLES = """
 CREATE TABLE owner (id TEXT PRIMARY KEY, name TEXT UNIQUE CHECK (name != ''));

@@ -13,7 +13,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
-from pyrqlite._plan.definitions import fingerprint
+from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer

@@ -10,8 +10,8 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
-from pyrqlite._transaction.fetched_covers import FetchedCovers
-from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.workspace.prefetch import FetchedCovers
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer

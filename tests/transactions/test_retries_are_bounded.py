@@ -9,9 +9,9 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import Connection, DatabaseError, OperationalError
-from pyrqlite._plan.definitions import Fingerprint
-from pyrqlite._plan.row_keys import KEY_TAKEN
-from pyrqlite._transport.io import Request
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._plan.keys.key_injection import KEY_TAKEN
+from pyrqlite._transport.sans_io import Request
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
@@ -62,7 +62,9 @@ def test_a_value_that_looks_like_a_marker_gives_the_error_of_sqlite(
 def test_a_write_gives_up_if_the_schema_is_old_each_time(
     other: Connection, monkeypatch: pytest.MonkeyPatch, call: Callable[[Connection, str], object]
 ) -> None:
-    monkeypatch.setattr("pyrqlite._database.schema.fingerprint", lambda *_: Fingerprint("1", ()))
+    monkeypatch.setattr(
+        "pyrqlite._database.schema_loader.fingerprint", lambda *_: Fingerprint("1", ())
+    )
     limit_requests(other)
     with pytest.raises(OperationalError, match="database schema has changed"):
         call(other, "INSERT INTO plain VALUES (1, 2)")

@@ -28,7 +28,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
         bodies.append(dumps(items))
         return bodies[-1]
 
-    monkeypatch.setattr("pyrqlite._database.session.dumps", record)
+    monkeypatch.setattr("pyrqlite._database.state.session.dumps", record)
     return bodies
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError
-from pyrqlite._database import tickets
-from pyrqlite._database.session import send_repeatable
-from pyrqlite._plan.driver_tables import QUEUE
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
@@ -82,7 +82,7 @@ def test_one_side_of_a_deadlock_ends(
     two = connect(max_redirects=process, lock_timeout=5)
     one.lock(wants)
     two.lock(has)
-    one.run(send_repeatable(one.session, [tickets.take(7, tickets.named_lock(has))]))
+    one.run(send_repeatable(one.session, [lock_tickets.take(7, lock_tickets.named_lock(has))]))
     clock.each_round = lambda: keep(one)
     with pytest.raises(OperationalError, match="database is locked") as caught:
         two.lock(wants)

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database import locks
+from pyrqlite._database import leases
 from pyrqlite.connection import run_transaction
 from tests.support.rqlited import RqlitedCluster
 from tests.support.worlds import asyncio_is_slow
@@ -69,7 +69,7 @@ class TestInterleaved:
     @pytest.fixture(autouse=True)
     def _nobody_waits(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Who waits for a lock would keep the one that has it from going on."""
-        monkeypatch.setattr(locks, "_OPTIONAL_SECONDS", -1.0)
+        monkeypatch.setattr(leases, "_OPTIONAL_SECONDS", -1.0)
 
     @pytest.mark.parametrize("seed", SEEDS)
     def test_is_serializable(self, seed: int, connect: Connect, other: Connection) -> None:

@@ -11,13 +11,13 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from pyrqlite._client_objects.split_executor import write_split
 from pyrqlite._database.prepare import Rows, adapt_row
-from pyrqlite._database.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._engine.execute import execute_with_state
-from pyrqlite._engine.split import write_split
-from pyrqlite._plan.covers import NeedsServer
+from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._transport.io import Flow
+from pyrqlite._transport.sans_io import Flow
 from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, connecting, query
 

@@ -15,7 +15,7 @@ import pyrqlite
 from pyrqlite import Connection, OperationalError, ProgrammingError, SerializationError
 from pyrqlite._protocol import spool
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
 from pyrqlite.node import Node
 from tests.counts.meter import measure
 from tests.support.servers import ClusterFactory

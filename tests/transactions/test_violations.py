@@ -17,7 +17,7 @@ from pyrqlite import (
     OperationalError,
     SerializationError,
 )
-from pyrqlite._transaction.log import Log
+from pyrqlite._transaction.log.statement_log import Log
 from tests.support.servers import RunningServer
 from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect, query

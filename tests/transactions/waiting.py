@@ -11,10 +11,11 @@ from concurrent.futures import Future
 
 import pytest
 
-from pyrqlite import Connection, _lock_keeper
-from pyrqlite._database import lock_queue, locks
+from pyrqlite import Connection, _lease_renewal
+from pyrqlite._database import leases
+from pyrqlite._database.state import lock_queue
 from pyrqlite._runner import Sender, run
-from pyrqlite._transport.io import SendAll, SendResult, Sleep
+from pyrqlite._transport.sans_io import SendAll, SendResult, Sleep
 
 PROCESSES = pytest.mark.parametrize("process", [-1, 8], ids=["same process", "other process"])
 
@@ -26,9 +27,9 @@ class Clock:
         """Install it. Each connection then counts as one of another thread."""
         self.now = 0.0
         self.each_round: Callable[[], object] = lambda: None
-        monkeypatch.setattr(locks, "monotonic", lambda: self.now)
-        monkeypatch.setattr(locks, "Sleep", self.sleep)
-        monkeypatch.setattr(locks, "of_this_process", lambda _: None)
+        monkeypatch.setattr(leases, "monotonic", lambda: self.now)
+        monkeypatch.setattr(leases, "Sleep", self.sleep)
+        monkeypatch.setattr(leases, "of_this_process", lambda _: None)
         monkeypatch.setattr(lock_queue.Ticket, "is_of_caller", False)
 
     def sleep(self, seconds: float, wakeup: Future[None] | None = None) -> Sleep:
@@ -41,7 +42,7 @@ class Clock:
 def keep(connection: Connection) -> None:
     """Run one round of the keeper of this connection's process."""
     session = connection.session
-    flow = _lock_keeper.beat(session, {*session.database.locks.tickets()})
+    flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
     run(flow, session.cluster.open_transport().send, send_all=_one_by_one)
 
 

@@ -12,7 +12,7 @@ import apsw.ext
 
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
-from pyrqlite._transport.io import Request
+from pyrqlite._transport.sans_io import Request
 from pyrqlite.node import Node
 from tests.unit.nodes import Reply
 

@@ -10,7 +10,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, Cursor, InterfaceError, ProgrammingError
-from pyrqlite._transport.io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.support.worlds import SYNC, World, replace_transport
 from tests.unit.local_node import LocalNode

@@ -79,7 +79,7 @@ def test_driver(file: Path) -> None:
 
 def test_only_one_package_sees_tokens() -> None:
     for file in {*files("pyrqlite")} - {*files("pyrqlite/_sql")}:
-        inner = ("pyrqlite._sql.tokens", "pyrqlite._sql.grammar")
+        inner = ("pyrqlite._sql.tokenizer", "pyrqlite._sql.grammar")
         assert not [module for module, _ in imports(file) if module.startswith(inner)], file
         assert ".tokens" not in file.read_text(), file
 
@@ -177,7 +177,7 @@ def test_a_text_that_comes_with_a_connection_is_sql(code: str) -> None:
 # The searches that remain. The list must be exact, so it cannot hide a new one.
 KNOWN_SEARCHES = {
     # The driver's own first statement, which no text of a program can begin with.
-    "pyrqlite/_database/dry_run.py": 1,
+    "pyrqlite/_database/delivery/dry_run.py": 1,
     # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
     "django_rqlite/bindings.py": 5,
     # So are these. They only choose whether to lock: after a wrong guess the commit is validated all the same.
@@ -232,10 +232,10 @@ def test_nothing_imports_the_layer_for_version_2() -> None:
 def test_the_core_does_not_import_the_layer_for_sqlite3() -> None:
     users = {
         named(file)
-        for file in {*files("pyrqlite")} - {*files("pyrqlite/_compat")}
-        if any(module.startswith("pyrqlite._compat") for module, _ in imports(file))
+        for file in {*files("pyrqlite")} - {*files("pyrqlite/_facade")}
+        if any(module.startswith("pyrqlite._facade") for module, _ in imports(file))
     }
-    assert users == {"pyrqlite/sqlite3.py", "pyrqlite/_cli/run.py"}
+    assert users == {"pyrqlite/sqlite3.py", "pyrqlite/_cli/commands/run.py"}
 
 
 def test_pytest_belongs_to_the_plugin_alone() -> None:
@@ -257,17 +257,17 @@ SHARED = {
     "row",
     "node",
     "selectors",
-    "_forks",
-    "_clock",
-    "_logs",
+    "_fork_safety",
+    "_monotonic",
+    "_logging",
 }
 ROOMS = {
     "_sql": set(),
     "_protocol": set(),
     "_plan": {"_sql", "_protocol"},
     "_transport": set(),
-    "_cluster": {"_transport", "_protocol.errors", "_protocol.spool"},
-    "_sandbox": {"_sql", "_plan", "_protocol.errors"},
+    "_cluster": {"_transport", "_protocol.error_mapping", "_protocol.spool"},
+    "_sandbox": {"_sql", "_plan", "_protocol.error_mapping"},
     "_database": {"_sql", "_protocol", "_plan", "_transport", "_cluster"},
 }
 ROOMS["_transaction"] = ROOMS["_database"] | {"_database", "_sandbox"}
@@ -291,7 +291,7 @@ def test_the_core_has_no_circles() -> None:
     core = {file for room in CORE for file in files(f"pyrqlite/{room}")}
     graph = {named(file): [*map(named, modules_used_by(file) & core)] for file in core}
     assert (
-        "pyrqlite/_sandbox/attempt.py" in graph["pyrqlite/_transaction/workspace.py"]
+        "pyrqlite/_sandbox/run_result.py" in graph["pyrqlite/_transaction/workspace/workspace.py"]
     )  # for types
     graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
 

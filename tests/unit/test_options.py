@@ -23,8 +23,8 @@ import pyrqlite
 import pyrqlite.aio
 from pyrqlite import InterfaceError, dbapi2
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._database.database import forget_clusters
-from pyrqlite._database.session import CallOptions
+from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._database.state.session import CallOptions
 from pyrqlite._protocol.endpoints import parameters_of
 from pyrqlite._transport import TransportOptions
 from pyrqlite.node import Node

@@ -30,7 +30,7 @@ def test_the_plugins_import_only_themselves() -> None:
     )
     packages = {plugin.partition(".")[0] for plugin in plugins}
     # It keeps a fork out of the lazy imports, so it cannot be one of them.
-    assert set(loaded) == plugins | packages | {"pyrqlite._forks"}
+    assert set(loaded) == plugins | packages | {"pyrqlite._fork_safety"}
 
 
 def test_lazy_names_are_those_that_type_checkers_see() -> None:

@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError
+from pyrqlite._cluster.failover import send_request
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import with_deadline
-from pyrqlite._cluster.send import send_request
-from pyrqlite._database.send_write import send_write
-from pyrqlite._database.write_request import WriteForm
-from pyrqlite._forks import with_lock
+from pyrqlite._database.delivery.exactly_once import send_write
+from pyrqlite._database.delivery.write_request import WriteForm
+from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     AnswerLost,
     DeadlineExceeded,
     Flow,

@@ -16,7 +16,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import types
-from pyrqlite._transport.io import Response
+from pyrqlite._transport.sans_io import Response
 from pyrqlite.types import adapt, column_name, convert, converter_for
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import attempts

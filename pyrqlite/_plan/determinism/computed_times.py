@@ -12,10 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pyrqlite._plan.determinism.calls import keep_names, unnamed_results
-from pyrqlite._protocol.errors import refuse_with
+from pyrqlite._plan.determinism.volatile_calls import keep_names, unnamed_results
+from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import (
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import (
     Source,
     is_computed,
     may_have_calls,
@@ -23,9 +26,6 @@ from pyrqlite._sql.functions import (
     sources_of,
     times_of,
 )
-from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite.errors import NotSupportedError
 
 _Test = tuple[str, str]  # the SQL before and after an argument

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pyrqlite._plan.determinism.calls import refusal
+from pyrqlite._plan.determinism.volatile_calls import refusal
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import Source
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table
-from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import Source
 from pyrqlite.errors import NotSupportedError
 
 

@@ -12,10 +12,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._forks import cached_property
-from pyrqlite._plan.determinism.calls import Calls, calls_in, keep_names
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in, keep_names
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import (
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import (
     CURRENT_TIME,
     Meaning,
     bare,
@@ -26,9 +29,6 @@ from pyrqlite._sql.functions import (
     omits_time,
     times_of,
 )
-from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.splice import Edit, splice
-from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 

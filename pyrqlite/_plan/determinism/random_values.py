@@ -14,11 +14,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pyrqlite._plan.determinism.calls import calls_in
-from pyrqlite._protocol.errors import refuse_with
+from pyrqlite._plan.determinism.volatile_calls import calls_in
+from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
-from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import NotSupportedError
 
 MANY_ROWS = (

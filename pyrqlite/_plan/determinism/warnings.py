@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from pyrqlite._plan.cascades import writes_of
-from pyrqlite._plan.clauses import constant_rows
+from pyrqlite._plan.binding.cascades import writes_of
+from pyrqlite._plan.binding.column_values import constant_rows
+from pyrqlite._plan.binding.used_tables import reach, views_in
+from pyrqlite._plan.binding.where_terms import is_found_by_key
 from pyrqlite._plan.determinism.defaults import omitted_defaults, replaces_null
 from pyrqlite._plan.determinism.random_values import has_one_row
-from pyrqlite._plan.determinism.ties import depends_on_order, find_ties, has_limit
-from pyrqlite._plan.footprint import reach, views_in
-from pyrqlite._plan.terms import is_found_by_key
+from pyrqlite._plan.determinism.tie_breaking import depends_on_order, find_ties, has_limit
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import EXTENSION_CLOCKS, Source, sources_of
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Source, sources_of
 
 _VARIES = Source.CLOCK | Source.RANDOM | Source.ZONE
 _INSTEAD = "make the value in the program and bind it"

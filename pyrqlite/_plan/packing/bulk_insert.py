@@ -15,22 +15,22 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from pyrqlite._plan.cascades import (
+from pyrqlite._plan.binding.cascades import (
     Change,
     changes_of,
     consequences,
     may_remove,
     may_remove_parent,
 )
-from pyrqlite._plan.footprint import footprint, reach
-from pyrqlite._plan.row_keys import SEQUENCES, UnkeyedInsert, key_past_reserved, with_key
+from pyrqlite._plan.binding.used_tables import footprint, reach
+from pyrqlite._plan.keys.key_injection import SEQUENCES, UnkeyedInsert, key_past_reserved, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import int_too_large
 from pyrqlite._sql.schema import ForeignKey, Schema, Table
-from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import DataError
 from pyrqlite.types import Value
 

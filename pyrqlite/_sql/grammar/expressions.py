@@ -5,8 +5,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.grammar.reader import Reader
-from pyrqlite._sql.tokens import TokenKind, unquote
+from pyrqlite._sql.grammar.token_reader import Reader
+from pyrqlite._sql.tokenizer import TokenKind, unquote
 
 QUERY_START = ("SELECT", "VALUES", "WITH")
 

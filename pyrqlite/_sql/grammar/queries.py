@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.expressions import QUERY_START, ExpressionRules
-from pyrqlite._sql.grammar.reader import JOIN_WORDS
+from pyrqlite._sql.grammar.token_reader import JOIN_WORDS
 
 
 class QueryRules(ExpressionRules):

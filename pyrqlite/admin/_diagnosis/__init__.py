@@ -6,9 +6,9 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
-from pyrqlite.admin._diagnosis.behaviours import try_behaviours
-from pyrqlite.admin._diagnosis.report import Diagnosis, Finding
+from pyrqlite.admin._diagnosis.findings import Diagnosis, Finding
 from pyrqlite.admin._diagnosis.rules import findings_of, summary_of
+from pyrqlite.admin._diagnosis.server_assumptions import try_behaviours
 from pyrqlite.admin._diagnosis.survey import take_survey
 from pyrqlite.connection import Connection
 from pyrqlite.errors import InterfaceError, hides_locals

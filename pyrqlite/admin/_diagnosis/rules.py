@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from pyrqlite._plan.determinism.warnings import schema_causes
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite.admin._diagnosis.report import Finding, counted, some
+from pyrqlite.admin._diagnosis.findings import Finding, counted, some
 from pyrqlite.admin._diagnosis.survey import (
     Examined,
     Survey,

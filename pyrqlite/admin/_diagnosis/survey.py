@@ -15,11 +15,11 @@ from typing import Any
 from pyrqlite._cluster.discovery import LEADER_READ, MOST_KNOWN
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, document, listed_nodes
 from pyrqlite._protocol.endpoints import QUERY, Endpoint, parameters_of
-from pyrqlite._protocol.errors import http_error
+from pyrqlite._protocol.error_mapping import http_error
 from pyrqlite._protocol.messages import Item, Result, dumps, parse_answer
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import Changes
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     Flow,
     Parameters,
     Request,
@@ -29,7 +29,7 @@ from pyrqlite._transport.io import (
     SendAll,
     SendResult,
 )
-from pyrqlite.admin._verify.tables import SCHEMA
+from pyrqlite.admin._verify.table_chunks import SCHEMA
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, InternalError
 from pyrqlite.node import Node

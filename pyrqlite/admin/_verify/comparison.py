@@ -18,12 +18,12 @@ from itertools import chain
 from typing import Any
 
 from pyrqlite._cluster.node_info import NodeInfo
-from pyrqlite._database.session import send_statements
+from pyrqlite._database.state.session import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Item, item
-from pyrqlite._transport.io import RequestKind
+from pyrqlite._transport.sans_io import RequestKind
 from pyrqlite.admin._verify.report import ComparedNode, ComparedRow, Report, TableReport
-from pyrqlite.admin._verify.tables import (
+from pyrqlite.admin._verify.table_chunks import (
     COPY,
     SCHEMA,
     ComparedTable,

@@ -7,12 +7,12 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from pyrqlite._database.schema import current_schema
-from pyrqlite._plan.driver_tables import VERSIONS
-from pyrqlite._plan.regions import EVERYTHING, Partition, Region, key_partition
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._plan.conflicts.regions import EVERYTHING, Partition, Region, key_partition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite.admin._verify.tables import ComparedTable, Key, end_of_piece, find_tables
+from pyrqlite.admin._verify.table_chunks import ComparedTable, Key, end_of_piece, find_tables
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, ProgrammingError
 

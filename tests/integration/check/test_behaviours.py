@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pyrqlite.admin import Diagnosis, check
-from pyrqlite.admin._diagnosis.behaviours import BEHAVIOURS
+from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from rqlite_embedded import execution, statements
 from rqlite_embedded.body import Statement
 from rqlite_embedded.results import Change

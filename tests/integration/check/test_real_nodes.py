@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite.admin import check
-from pyrqlite.admin._diagnosis.behaviours import BEHAVIOURS
+from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from pyrqlite.local_cluster import LocalCluster
 from tests.integration.check.staged import kinds
 from tests.support.rqlited import running_cluster, wait_until

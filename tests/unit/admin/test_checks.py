@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from pyrqlite.admin._checks import SqliteCheck, check_complete
+from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete
 from pyrqlite.errors import OperationalError
 
 MESSAGE = b"read tcp 127.0.0.1:4002: connection reset by peer\n"

@@ -12,8 +12,8 @@ from typing import BinaryIO, cast
 
 import pytest
 
-from pyrqlite._transport.io import LocalFailure
-from pyrqlite.admin._files import FileDownload, FileUpload, open_source, open_target
+from pyrqlite._transport.sans_io import LocalFailure
+from pyrqlite.admin._backup.backup_files import FileDownload, FileUpload, open_source, open_target
 from pyrqlite.errors import ProgrammingError
 
 

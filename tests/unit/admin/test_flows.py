@@ -23,11 +23,12 @@ from pyrqlite import (
     UnreachableError,
 )
 from pyrqlite._cluster.node_info import NodeInfo
-from pyrqlite._database.session import Session
-from pyrqlite._transport.io import AnswerLost, Flow, NotSent, Request
-from pyrqlite.admin import _backups, _operations
-from pyrqlite.admin._backups import BackupFormat
-from pyrqlite.admin._files import FileUpload, open_source
+from pyrqlite._database.state.session import Session
+from pyrqlite._transport.sans_io import AnswerLost, Flow, NotSent, Request
+from pyrqlite.admin import _node_operations
+from pyrqlite.admin._backup import backup_and_load
+from pyrqlite.admin._backup.backup_and_load import BackupFormat
+from pyrqlite.admin._backup.backup_files import FileUpload, open_source
 from pyrqlite.node import Node
 from tests.unit.nodes import Answering, Nodes, Reply, no_leader, redirect, results, session
 
@@ -67,7 +68,7 @@ def failure(flow: Flow[Any], *replies: Answering) -> Error:
 
 class TestNodes:
     def test_list(self) -> None:
-        one, two = play(_operations.nodes, session(), 5.0, None, replies=[listed()])
+        one, two = play(_node_operations.nodes, session(), 5.0, None, replies=[listed()])
         assert one == NodeInfo(
             "1", "a:4002", "http://a:4001", True, True, True, version="v10", time=0.5
         )
@@ -75,15 +76,15 @@ class TestNodes:
 
     @pytest.mark.parametrize("body", [b"", b"[]", b"<html>", b'{"nodes":[1]}', b'{"nodes":7}'])
     def test_what_is_no_list(self, body: bytes) -> None:
-        error = failure(_operations.nodes(session(), 5.0, None), Reply(200, body))
+        error = failure(_node_operations.nodes(session(), 5.0, None), Reply(200, body))
         assert type(error) is InternalError
 
     def test_leader(self) -> None:
         reply = Reply(200, json.dumps(LISTED["nodes"][0]).encode())
-        assert play(_operations.leader, session(), 5.0, None, replies=[reply]).leader
-        error = failure(_operations.leader(session(), 5.0, None), *[no_leader()] * 2)
+        assert play(_node_operations.leader, session(), 5.0, None, replies=[reply]).leader
+        error = failure(_node_operations.leader(session(), 5.0, None), *[no_leader()] * 2)
         assert type(error) is NoLeaderError
-        error = failure(_operations.leader(session(), 5.0, None), Reply(200, b"[]"))
+        error = failure(_node_operations.leader(session(), 5.0, None), Reply(200, b"[]"))
         assert type(error) is InternalError
 
 
@@ -91,10 +92,10 @@ class TestOneNode:
     def test_is_asked_alone(self) -> None:
         nodes = Nodes(Reply(200, b'{"a":1}'))
         made = session(host="a,b")
-        assert nodes.play(_operations.status(made, "http://c:1", None, 3.0)) == {"a": 1}
+        assert nodes.play(_node_operations.status(made, "http://c:1", None, 3.0)) == {"a": 1}
         node = NodeInfo("3", "", "http://d:2", True, False, True)
         nodes = Nodes(Reply(200, b'"Leader"'))
-        assert nodes.play(_operations.status(made, node, "store.raft state", None)) == "Leader"
+        assert nodes.play(_node_operations.status(made, node, "store.raft state", None)) == "Leader"
         (sent,) = nodes.sent
         assert (sent.node, sent.request.target) == (
             Node("http", "d", 2),
@@ -106,15 +107,16 @@ class TestOneNode:
         made = session(translate_address=addresses.get)
         nodes = Nodes(Reply(200, b"1"))
         listed = NodeInfo("3", "", "http://inside:4001", True, False, True)
-        assert nodes.play(_operations.status(made, listed, "a", None)) == 1
+        assert nodes.play(_node_operations.status(made, listed, "a", None)) == 1
         assert nodes.hosts == ["outside"]
         other = NodeInfo("4", "", "http://other:4001", True, False, True)
         with pytest.raises(InterfaceError, match="leaves out"):
-            Nodes().play(_operations.status(made, other, "a", None))
+            Nodes().play(_node_operations.status(made, other, "a", None))
 
     def test_that_does_not_answer(self) -> None:
         error = failure(
-            _operations.status(session(host="a,b"), "http://c:1", None, None), NotSent("refused")
+            _node_operations.status(session(host="a,b"), "http://c:1", None, None),
+            NotSent("refused"),
         )
         assert type(error) is UnreachableError
         assert (error.node, "refused" in str(error)) == ("http://c:1", True)
@@ -124,57 +126,63 @@ class TestOneNode:
     )
     def test_without_an_address(self, node: Any) -> None:
         with pytest.raises(InterfaceError, match="names no node"):
-            Nodes().play(_operations.status(session(), node, None, None))
+            Nodes().play(_node_operations.status(session(), node, None, None))
 
     def test_without_tls(self) -> None:
         made = session(scheme="https")
         with pytest.raises(InterfaceError, match="no TLS"):
-            Nodes().play(_operations.status(made, "http://c:1", None, None))
+            Nodes().play(_node_operations.status(made, "http://c:1", None, None))
 
     def test_ready(self) -> None:
         ready = play(
-            _operations.ready, session(), None, True, 1.5, None, replies=[Reply(200, b"[+]a\n[+]b")]
+            _node_operations.ready,
+            session(),
+            None,
+            True,
+            1.5,
+            None,
+            replies=[Reply(200, b"[+]a\n[+]b")],
         )
         assert ready
         assert ready.checks == ("[+]a", "[+]b")
         of_rqlite = {"x-rqlite-version": "v10.2.7"}  # without it, a 503 is that of a gateway
         not_ready = Reply(503, b"[+]node ok\n[+]leader does not exist", of_rqlite)
-        found = play(_operations.ready, session(), None, False, 1, None, replies=[not_ready])
+        found = play(_node_operations.ready, session(), None, False, 1, None, replies=[not_ready])
         assert not found
         assert found.checks[1] == "[+]leader does not exist"
         for at in (None, "http://c:1"):
-            error = failure(_operations.ready(session(), at, False, 1, None), Reply(401))
+            error = failure(_node_operations.ready(session(), at, False, 1, None), Reply(401))
             assert isinstance(error, AccessDeniedError)
             assert error.permission == "ready"
 
     def test_snapshot(self) -> None:
         for at in (None, "http://c:1"):
-            assert play(_operations.snapshot, session(), at, 0, None, replies=[OK]) is True
-            found = play(_operations.snapshot, session(), at, 0, None, replies=[Reply(204)])
+            assert play(_node_operations.snapshot, session(), at, 0, None, replies=[OK]) is True
+            found = play(_node_operations.snapshot, session(), at, 0, None, replies=[Reply(204)])
             assert found is False
-            error = failure(_operations.snapshot(session(), at, 0, None), Reply(500, b"why"))
+            error = failure(_node_operations.snapshot(session(), at, 0, None), Reply(500, b"why"))
             assert "why" in str(error)
         with pytest.raises(InterfaceError):
-            Nodes().play(_operations.snapshot(session(), None, -1, None))
+            Nodes().play(_node_operations.snapshot(session(), None, -1, None))
 
 
 class TestStepDown:
     MEMBERS = Reply(200, b'{"nodes": [{"id": "3", "voter": true}, {"id": "4", "voter": false}]}')
 
     def test_to_a_read_replica(self) -> None:
-        error = failure(_operations.step_down(session(), "4", True, None), self.MEMBERS)
+        error = failure(_node_operations.step_down(session(), "4", True, None), self.MEMBERS)
         assert type(error) is ProgrammingError
         assert "read replica" in str(error)
 
     def test_user_who_may_not_list_nodes(self) -> None:
         replies = Reply(401), OK, Reply(200, b'{"id": "3"}')
-        Nodes(*replies).play(_operations.step_down(session(), "3", True, None))
+        Nodes(*replies).play(_node_operations.step_down(session(), "3", True, None))
         with pytest.raises(OperationalError, match="'3' leads, and not '4'"):
-            Nodes(*replies).play(_operations.step_down(session(), "4", True, None))
+            Nodes(*replies).play(_node_operations.step_down(session(), "4", True, None))
 
     def test_request(self) -> None:
         nodes = Nodes(self.MEMBERS, redirect("http://b:1/leader?timeout=30s&wait&redirect"), OK)
-        nodes.play(_operations.step_down(session(), "3", True, None))
+        nodes.play(_node_operations.step_down(session(), "3", True, None))
         _, first, second = nodes.sent
         assert first.request == second.request
         assert second.host == "b"
@@ -197,7 +205,7 @@ class TestStepDown:
     def test_refusals(self, said: bytes, kind: type[Error], text: str) -> None:
         with pytest.raises(Error) as raised:
             Nodes(self.MEMBERS, Reply(500, said)).play(
-                _operations.step_down(session(), "x", True, None)
+                _node_operations.step_down(session(), "x", True, None)
             )
         error = raised.value
         assert type(error) is kind
@@ -205,7 +213,9 @@ class TestStepDown:
         assert (error.http_status, error.node) == (500, "http://a:4001")
 
     def test_lost_answer(self) -> None:
-        error = failure(_operations.step_down(session(), None, True, None), AnswerLost("reset"))
+        error = failure(
+            _node_operations.step_down(session(), None, True, None), AnswerLost("reset")
+        )
         assert type(error) is OutcomeUnknownError
         assert "leader()" in str(error)
 
@@ -213,7 +223,7 @@ class TestStepDown:
 class TestRemove:
     def test_listed(self) -> None:
         nodes = Nodes(listed(), OK)
-        nodes.play(_operations.remove_node(session(), "2", 5.0, None))
+        nodes.play(_node_operations.remove_node(session(), "2", 5.0, None))
         request = nodes.sent[1].request
         assert (request.method, request.target, request.body) == (
             "DELETE",
@@ -222,14 +232,14 @@ class TestRemove:
         )
 
     def test_unknown(self) -> None:
-        error = failure(_operations.remove_node(session(), "7", 5.0, None), listed())
+        error = failure(_node_operations.remove_node(session(), "7", 5.0, None), listed())
         assert type(error) is ProgrammingError
         assert "there are 1, 2" in str(error)
 
     def test_without_permission_to_list(self) -> None:
         nodes = Nodes(Reply(401), OK)
-        nodes.play(_operations.remove_node(session(), "7", 5.0, None))
-        error = failure(_operations.remove_node(session(), "7", 5.0, None), *[Reply(401)] * 2)
+        nodes.play(_node_operations.remove_node(session(), "7", 5.0, None))
+        error = failure(_node_operations.remove_node(session(), "7", 5.0, None), *[Reply(401)] * 2)
         assert isinstance(error, AccessDeniedError)
         assert error.permission == "remove"
 
@@ -261,7 +271,7 @@ class TestBackup:
     @staticmethod
     def flow(made: Session, file: io.BytesIO, at: str | None = None, **form: Any) -> Flow[int]:
         wanted = BackupFormat(**form)
-        return _backups.backup(made, wanted, file, None, at, None)
+        return backup_and_load.backup(made, wanted, file, None, at, None)
 
     def test_of_the_leader(self) -> None:
         file, nodes = io.BytesIO(), Nodes(redirect("http://b:1/"), sending(PAGE))
@@ -317,7 +327,9 @@ def loading(
     with open_source(file, check=False) as source:
         upload, made = FileUpload(source, None), session()
         flow = (
-            _backups.boot(made, upload, None, None) if boot else _backups.load(made, upload, None)
+            backup_and_load.boot(made, upload, None, None)
+            if boot
+            else backup_and_load.load(made, upload, None)
         )
         try:
             Nodes(*replies).play(flow)
@@ -342,7 +354,7 @@ class TestLoad:
             upload = FileUpload(source, None)
             found = redirect("http://b:1/db/load?redirect")
             nodes = Nodes(found, SAID_NOTHING, results(), UNREADABLE)
-            nodes.play(_backups.load(made, upload, None))
+            nodes.play(backup_and_load.load(made, upload, None))
         loading = nodes.sent[:3]
         assert [sent.node.host for sent in loading] == ["a", "b", "b"]
         assert [sent.request.upload for sent in loading] == [None, None, upload]
@@ -353,7 +365,7 @@ class TestLoad:
         assert made.database.schema_cache.is_fresh()
         nodes = Nodes(SAID_NOTHING, SAID_NOTHING, UNREADABLE)
         with open_source(io.BytesIO(SCRIPT)) as source:
-            nodes.play(_backups.load(made, FileUpload(source, None), None))
+            nodes.play(backup_and_load.load(made, FileUpload(source, None), None))
         assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
 
     def test_refused_before_anything_large_left(self, tmp_path: Path) -> None:
@@ -414,7 +426,9 @@ class TestBoot:
         file = tmp_path / "given"
         file.write_bytes(PAGE)
         with open_source(file, check=False) as source, pytest.raises(InterfaceError):
-            Nodes().play(_backups.boot(session(host="a,b"), FileUpload(source, None), None, None))
+            Nodes().play(
+                backup_and_load.boot(session(host="a,b"), FileUpload(source, None), None, None)
+            )
 
     @pytest.mark.parametrize(
         ("reply", "kind", "text"),

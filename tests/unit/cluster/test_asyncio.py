@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from pyrqlite._cluster.discovery import find_leader
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     AnswerLost,
     Flow,
     Request,

@@ -10,8 +10,8 @@ from itertools import cycle, permutations
 
 import pytest
 
-from pyrqlite._cluster.send import send_request
-from pyrqlite._transport.io import Request, SendAll, SendResult
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._transport.sans_io import Request, SendAll, SendResult
 from pyrqlite.node import Node
 from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made
 from tests.unit.nodes import Nodes, Reply, attempts, no_leader, redirect

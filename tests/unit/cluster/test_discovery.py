@@ -13,14 +13,7 @@ from pyrqlite._cluster.discovery import (
     update_nodes,
 )
 from pyrqlite._cluster.retry_policies import with_deadline
-from pyrqlite._transport.io import (
-    Flow,
-    RequestKind,
-    Response,
-    SendAll,
-    SendResult,
-    Sleep,
-)
+from pyrqlite._transport.sans_io import Flow, RequestKind, Response, SendAll, SendResult, Sleep
 from tests.unit.cluster.world import Told, World, listed, made, play, search
 from tests.unit.nodes import Nodes
 

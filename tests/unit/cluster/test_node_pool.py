@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pyrqlite import InterfaceError
 from pyrqlite._cluster.node_pool import FIRST_BACKOFF, LONGEST_BACKOFF, Member, NodePool
-from pyrqlite._transport.io import RequestKind
+from pyrqlite._transport.sans_io import RequestKind
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.selectors import (
     Candidates,

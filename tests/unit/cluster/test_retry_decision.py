@@ -11,12 +11,12 @@ import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._cluster.retry_decision import Action, Failure, action_after
-from pyrqlite._database.send_write import send_write
-from pyrqlite._database.session import send_statements
-from pyrqlite._database.write_request import WriteForm
-from pyrqlite._plan.driver_tables import IDEMPOTENCY_KEYS
+from pyrqlite._database.delivery.exactly_once import send_write
+from pyrqlite._database.delivery.write_request import WriteForm
+from pyrqlite._database.state.session import send_statements
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._transport.io import AnswerLost, NotSent, RequestKind
+from pyrqlite._transport.sans_io import AnswerLost, NotSent, RequestKind
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import (

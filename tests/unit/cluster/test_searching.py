@@ -12,9 +12,9 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import (
     update_nodes,
 )
+from pyrqlite._cluster.failover import _Failover, send_request
 from pyrqlite._cluster.node_pool import NodePool
-from pyrqlite._cluster.send import _Failover, send_request
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     AnswerLost,
     NodeSkipped,
     NodeUnresponsive,

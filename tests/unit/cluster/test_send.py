@@ -18,10 +18,10 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
-from pyrqlite._cluster.send import send_request
-from pyrqlite._database.session import send_statements
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._database.state.session import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.errors import Error, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
     Answering,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from pyrqlite._cluster.shared import Shared
+from pyrqlite._cluster.reference_counting import Shared
 
 SECONDS = 10.0
 

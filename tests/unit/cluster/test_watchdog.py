@@ -12,12 +12,12 @@ import pytest
 
 from pyrqlite import OutcomeUnknownError
 from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.failover import send_request
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import leader_retry
-from pyrqlite._cluster.send import send_request
 from pyrqlite._cluster.watchdog import Watchdog
 from pyrqlite._runner import run
-from pyrqlite._transport.io import NodeUnresponsive, Request, Response, SendAll, SendResult
+from pyrqlite._transport.sans_io import NodeUnresponsive, Request, Response, SendAll, SendResult
 from pyrqlite.errors import NoLeaderError, UnreachableError
 from pyrqlite.node import Node
 from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made, play

@@ -12,7 +12,7 @@ from pyrqlite._cluster.discovery import (
     Probe,
     find_leader,
 )
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     Flow,
     NotSent,
     Request,

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from pyrqlite import NotSupportedError
-from pyrqlite._database.node_versions import list_versions
+from pyrqlite._database.state.server_versions import list_versions
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import EngineSession
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
-from pyrqlite._transport.io import NotSent, Request, Response, SendAll, SendResult
+from pyrqlite._transport.sans_io import NotSent, Request, Response, SendAll, SendResult
 from pyrqlite.node import Node
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode

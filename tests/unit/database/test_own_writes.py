@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from pyrqlite._database import own_writes, versions
-from pyrqlite._database.session import send_query, send_repeatable
-from pyrqlite._engine.session import EngineSession
+from pyrqlite._database.state import read_your_writes
+from pyrqlite._database.state.session import send_query, send_repeatable
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._engine.engine_session import EngineSession
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import Nodes, Reply, failed_request, no_leader, results, session
 
@@ -23,7 +24,7 @@ def by(server: str, clock: int | None = None) -> Reply:
 
 
 def write(writer: EngineSession) -> EngineSession:
-    Nodes(by("one")).play(send_repeatable(writer, [versions.check_and_record((), {}, 100)]))
+    Nodes(by("one")).play(send_repeatable(writer, [version_table.check_and_record((), {}, 100)]))
     return writer
 
 
@@ -59,7 +60,7 @@ def test_same_server_after_an_election() -> None:
 
 
 def test_clock_that_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(own_writes, "_RESTART_SECONDS", 0)
+    monkeypatch.setattr(read_your_writes, "_RESTART_SECONDS", 0)
     own = write(session())
     assert read(own, by("one", 100)) == [CHECKED]
     assert read(own, by("one", 99), by("one", 99)) == [CHECKED, LINEARIZABLE]

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import DatabaseError, DataError, InterfaceError, OperationalError, ProgrammingError
-from pyrqlite._database.session import Outcome
+from pyrqlite._database.state.session import Outcome
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._plan.driver_tables import VERSIONS, create
+from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Nodes, options_of, results, session

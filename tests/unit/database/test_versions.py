@@ -8,14 +8,14 @@ from itertools import count
 
 import pytest
 
-from pyrqlite._database import versions
-from pyrqlite._database.versions import (
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables.version_table import (
     Clock,
     changed_regions,
     check_and_record,
     is_conflict,
 )
-from pyrqlite._plan.regions import EVERYTHING, Region
+from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from tests.unit.plan.plain_sqlite import Database, Sql
 
@@ -73,14 +73,14 @@ def test_any_name_of_a_table(database: Database, table: str) -> None:
 
 
 def test_writes_wait_while_the_gate_is_closed(database: Database) -> None:
-    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 1)", str(versions.GATE)])
+    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 1)", str(version_table.GATE)])
     for seen in ({}, {Region("a*"): 9}):
         with pytest.raises(sqlite3.OperationalError) as caught:
             database.ask(check_and_record({Region("b*")}, seen, 1 << 60))
-        assert versions.is_locked(str(caught.value))
+        assert version_table.is_locked(str(caught.value))
         assert not is_conflict(str(caught.value))
     database.ask(check_and_record({Region("its own")}, {Region("a*"): 9}, 8, waits=False))
-    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 0)", str(versions.GATE)])
+    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 0)", str(version_table.GATE)])
     database.ask(check_and_record({Region("b*")}, {}, 9))
     assert times(database)["b*"] == 9
 
@@ -91,7 +91,7 @@ def test_a_note_with_its_watermark_does_not_look_like_a_restore(
     clock = Clock()
     monkeypatch.setattr(clock, "next", partial(next, count(1000, 1000)))
     for _ in range(2):
-        for statement in versions.watermark_and_record(clock, {Region("a*")}):
+        for statement in version_table.watermark_and_record(clock, {Region("a*")}):
             database.ask(statement)
         clock.record(times(database)["a*"])
     assert times(database)["a*"] == 3000
@@ -112,7 +112,7 @@ def test_the_key_that_sqlite_has_made_is_named(database: Database) -> None:
 
 def test_the_lock_is_taken_by_a_write_that_changes_nothing(database: Database) -> None:
     database.ask(check_and_record({Region("a*")}, {}, 0))
-    assert database.show(Sql(versions.TAKE_LOCK)).changed == 0
+    assert database.show(Sql(version_table.TAKE_LOCK)).changed == 0
     assert times(database) == {"": 1, "a*": 1}
 
 
@@ -122,7 +122,7 @@ def test_the_clock_remembers_the_latest_time(database: Database) -> None:
         if known is not None:
             database.connection.execute("DELETE FROM _pyrqlite_versions")
             database.ask(check_and_record({Region("a*")}, {}, known))
-        [row] = database.ask(versions.CLOCK)
+        [row] = database.ask(version_table.CLOCK)
         answer = Result(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
         assert clock.read(answer) == (known or 0)
     assert clock.latest == 6

@@ -19,12 +19,12 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
-from pyrqlite._database.session import Outcome
+from pyrqlite._database.state.session import Outcome
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._plan.counts import NO_ROWID
-from pyrqlite._transport.io import AnswerLost
+from pyrqlite._plan.effects.change_counters import NO_ROWID
+from pyrqlite._transport.sans_io import AnswerLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Answering, Nodes, applied, options_of, results, session

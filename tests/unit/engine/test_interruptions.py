@@ -11,7 +11,7 @@ import pytest
 import pyrqlite
 from pyrqlite import OutcomeUnknownError
 from pyrqlite._runner import run
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     Flow,
     Interrupted,
     NotSent,

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from pyrqlite._database.versions import TAKE_LOCK
-from pyrqlite._engine.control import commit_open
+from pyrqlite._database.system_tables.version_table import TAKE_LOCK
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
-from pyrqlite._engine.session import EngineSession
-from pyrqlite._plan.driver_tables import QUEUE, VERSIONS, create
+from pyrqlite._engine.transaction_control import commit_open
+from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
-from pyrqlite._transport.io import AnswerLost, Request
+from pyrqlite._transport.sans_io import AnswerLost, Request
 from pyrqlite.errors import (
     DatabaseError,
     Error,

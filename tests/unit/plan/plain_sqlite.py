@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any, NamedTuple
 
-from pyrqlite._plan.driver_tables import ROW_KEYS, VERSIONS, create
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS, create
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows

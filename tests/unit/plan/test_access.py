@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import access, cover_regions, regions
-from pyrqlite._plan.access import DEFINITION, UNKNOWN, Access
-from pyrqlite._plan.cover_regions import MOST_KEYS
+from pyrqlite._plan.conflicts import predicate_regions, read_write_sets, regions
+from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, Access
+from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._plan.plan import access_of
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
@@ -193,7 +193,7 @@ def _exact_bucket(value: Value) -> int | None:
 # What the rules must not leave out.
 SABOTAGES: dict[str, tuple[object, str, object]] = {
     "the keys after a column's value": (Access, "with_keys", lambda found, keys: found.read_set),
-    "the new values of columns": (access, "_enter", lambda *_: None),
+    "the new values of columns": (read_write_sets, "_enter", lambda *_: None),
     "that collations take texts for equal": (regions, "bucket", _exact_bucket),
 }
 
@@ -220,7 +220,7 @@ def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
 
 
 def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, object]:
-    join = cover_regions._join
+    join = predicate_regions._join
     return "_join", lambda *given: (found := join(*given)) and change(*found)
 
 
@@ -238,7 +238,7 @@ JOIN_SABOTAGES = {
 @pytest.mark.slow
 @pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
 def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cover_regions, *JOIN_SABOTAGES[left_out])
+    monkeypatch.setattr(predicate_regions, *JOIN_SABOTAGES[left_out])
     with pytest.raises(AssertionError, match="JOIN"):
         all(map(check_joins, range(1000)))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import apsw
 import pytest
 
-from pyrqlite._plan.counts import plan_counts
+from pyrqlite._plan.effects.change_counters import plan_counts
 from pyrqlite._sql.statement import parse
 from tests.unit.sql.sqlite_oracle import schema_of
 

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import footprint as footprint_module
-from pyrqlite._plan.footprint import Footprints, _recorder, reach
+from pyrqlite._plan.binding import used_tables as footprint_module
+from pyrqlite._plan.binding.used_tables import Footprints, _recorder, reach
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse

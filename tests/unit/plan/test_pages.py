@@ -8,7 +8,7 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite._plan.pages import plan_pages
+from pyrqlite._plan.keyset_pagination import plan_pages
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
 

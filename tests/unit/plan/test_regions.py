@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan import cover_regions, covers, regions
-from pyrqlite._plan.covers import Cover, layouts_of
-from pyrqlite._plan.footprint import Footprints
+from pyrqlite._plan.binding.used_tables import Footprints
+from pyrqlite._plan.conflicts import predicate, predicate_regions, regions
+from pyrqlite._plan.conflicts.predicate import Cover, layouts_of
 from pyrqlite._plan.plan import access_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
@@ -101,12 +101,12 @@ def check_covers(seed: int) -> None:
             case.database.show(write)
             for cover, rows in seen:
                 if (now := case.rows(cover)) != rows:
-                    assert written & cover_regions.regions_of(case.layout, cover, rows), (
+                    assert written & predicate_regions.regions_of(case.layout, cover, rows), (
                         cover,
                         write,
                     )
                 if rows and not now and cover.columns in case.layout.keys:
-                    existence = cover_regions.existence_of(case.layout, cover)
+                    existence = predicate_regions.existence_of(case.layout, cover)
                     assert written & existence, (cover, write)
 
 
@@ -124,9 +124,13 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
         lambda own, _, __, writes: {each.table for each in writes if own._vacates(each)},
     ),
     "conversions": (regions, "_is_unconverted", lambda *_: True),
-    "keys that are blobs": (cover_regions, "bucket_sql", lambda column: f"CAST({column} AS TEXT)"),
+    "keys that are blobs": (
+        predicate_regions,
+        "bucket_sql",
+        lambda column: f"CAST({column} AS TEXT)",
+    ),
     "the other columns of a cover": (
-        covers,
+        predicate,
         "_entrances",
         lambda layout, key, columns: [
             each for each in layout.lookups if {*each.names} <= {*columns}
@@ -152,7 +156,7 @@ def test_orders_at_other_tills_share_no_region() -> None:
     join = "SELECT * FROM till t JOIN sale s ON s.shop = t.shop AND s.till = t.id WHERE t.shop = 1 AND t.id = 1"
     read = {*read_names(database, Sql(join))}
     for cover in Cover("till", ("id", "shop"), (1, 1)), Cover("sale", ("shop", "till"), (1, 1)):
-        read |= cover_regions.regions_of(layouts_of(database.schema)[cover.table], cover, [])
+        read |= predicate_regions.regions_of(layouts_of(database.schema)[cover.table], cover, [])
     for write in (
         "UPDATE till SET next_sale = 2 WHERE shop = 1 AND id = ?",
         "INSERT INTO sale VALUES (1, ?, 1)",

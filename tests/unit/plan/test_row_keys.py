@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._database.key_ranges import KeyRanges
 from pyrqlite._database.prepare import adapt_row
-from pyrqlite._plan.row_keys import (
+from pyrqlite._database.state.key_ranges import KeyRanges
+from pyrqlite._plan.keys.key_injection import (
     FORGET_ROW_KEYS,
     KEY_TAKEN,
     next_key,

@@ -10,7 +10,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import errors
-from pyrqlite._protocol.errors import http_error, statement_error
+from pyrqlite._protocol.error_mapping import http_error, statement_error
 
 # text, class, SQLite's name of the error
 TEXTS = [

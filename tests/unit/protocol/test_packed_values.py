@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite import OperationalError
-from pyrqlite._plan.packing.columns import EXACT, HEX, count_columns, known_columns
-from pyrqlite._plan.packing.read import (
+from pyrqlite._plan.binding.result_columns import EXACT, HEX, count_columns, known_columns
+from pyrqlite._plan.packing.packed_query import (
     WrongForm,
     columns_query,
     names_query,

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from pyrqlite._sandbox.connection_sandbox import ConnectionSandbox
-from pyrqlite._sandbox.functions import Functions
+from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
+from pyrqlite._client_objects.python_functions import Functions
 
 
 @pytest.mark.parametrize(

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import apsw
 
-from pyrqlite._plan.covers import Cover, layouts_of
+from pyrqlite._plan.binding.schema_copy import copy_schema
+from pyrqlite._plan.conflicts.predicate import Cover, layouts_of
 from pyrqlite._plan.plan import plan
-from pyrqlite._plan.schema_copy import copy_schema
-from pyrqlite._sandbox.attempt import Attempt
+from pyrqlite._sandbox.run_result import Attempt
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._sql.statement import parse

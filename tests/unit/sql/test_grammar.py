@@ -17,8 +17,8 @@ from syntaqlite import Syntaqlite  # type: ignore[import-untyped]
 
 from pyrqlite import Error
 from pyrqlite._sql import tree
-from pyrqlite._sql.splice import Edit, splice
 from pyrqlite._sql.statement import Statement, parse_once, split
+from pyrqlite._sql.text_edits import Edit, splice
 from tests.support.known_syntax import has_syntax_error
 from tests.support.properties import SCALE
 from tests.unit.sql.random_sql import joined, mutated, words_of

@@ -10,9 +10,9 @@ from dataclasses import replace
 import apsw
 import pytest
 
-from pyrqlite._sql.functions import Source
 from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
+from pyrqlite._sql.volatile_functions import Source
 from tests.unit.sql.sqlite_oracle import schema_of
 
 DEFINITIONS = """

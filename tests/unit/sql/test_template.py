@@ -85,7 +85,7 @@ def test_what_is_refused(template: Template) -> None:
 @given(st.text(alphabet="ab'\"`[]-/*?;\n ", max_size=8), st.text(alphabet="a'\"`[]-/*?;\n "))
 def test_no_name_changes_the_statement(before: str, written: str) -> None:
     """Whatever stands before it, a name is refused, or is one token; so the text after it stays what it is."""
-    from pyrqlite._sql.tokens import significant
+    from pyrqlite._sql.tokenizer import significant
 
     try:
         sql, _ = bind_template(t(f"SELECT {before}", name(written), " FROM t"))

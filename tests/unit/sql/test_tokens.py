@@ -10,7 +10,7 @@ from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
 from pyrqlite._sql.identifiers import quote_name, quote_text, words
-from pyrqlite._sql.tokens import Token, TokenKind, significant, tokenize, unquote
+from pyrqlite._sql.tokenizer import Token, TokenKind, significant, tokenize, unquote
 from tests.support.properties import examples
 from tests.unit.sql.sqlite_oracle import module_arguments
 

@@ -8,17 +8,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._database.mode import Isolation
+from pyrqlite._database.state.transaction_mode import Isolation
+from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._plan.plan import access_of
-from pyrqlite._plan.regions import ANYTHING, EVERYTHING, Region
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sql.statement import parse
-from pyrqlite._transaction import log as log_module
-from pyrqlite._transaction import read_set as read_set_module
-from pyrqlite._transaction.digest import Digest
-from pyrqlite._transaction.log import Log
-from pyrqlite._transaction.read_set import Reliance
-from pyrqlite._transaction.steps import Step, Write
+from pyrqlite._transaction.log import read_set as read_set_module
+from pyrqlite._transaction.log import statement_log as log_module
+from pyrqlite._transaction.log.digest import Digest
+from pyrqlite._transaction.log.read_set import Reliance
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Step, Write
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
 from tests.support.properties import examples
 from tests.unit.plan.plain_sqlite import Database

@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._sql.statement import parse, split
-from pyrqlite._transport.io import Request
+from pyrqlite._transport.sans_io import Request
 from tests.transactions.clients import Counting, counting
 
 SCHEMA = """

@@ -14,9 +14,9 @@ import requests
 import trustme
 
 from pyrqlite._transport import Transport, TransportOptions
+from pyrqlite._transport.blocking import Urllib3Transport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.requests_session import RequestsTransport
-from pyrqlite._transport.threads import Urllib3Transport
 from tests.support.worlds import Carried
 
 MakeTransport = Callable[..., Transport]

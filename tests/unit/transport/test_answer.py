@@ -9,9 +9,9 @@ import pytest
 from urllib3.connection import HTTPConnection
 
 from pyrqlite._transport import TransportOptions
+from pyrqlite._transport.blocking import _Connection
 from pyrqlite._transport.http1 import InvalidResponse
-from pyrqlite._transport.io import Request, RequestKind, Response
-from pyrqlite._transport.threads import _Connection
+from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import MAX_CONNECTIONS, AsyncioTransport, ConnectionLimit
-from pyrqlite._transport.io import (
+from pyrqlite._transport.sans_io import (
     DeadlineExceeded,
     NodeSkipped,
     NodeUnresponsive,

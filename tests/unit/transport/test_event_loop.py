@@ -14,7 +14,7 @@ import pytest
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import AnswerLost, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import MakeTransport

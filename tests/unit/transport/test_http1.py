@@ -12,7 +12,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
-from pyrqlite._transport.io import Response
+from pyrqlite._transport.sans_io import Response
 from pyrqlite.node import EMBEDDED
 
 Read = tuple[int, bytes, str | None] | type[Exception]

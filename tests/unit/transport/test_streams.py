@@ -12,7 +12,14 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite._transport import Transport
-from pyrqlite._transport.io import AnswerLost, LocalFailure, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import (
+    AnswerLost,
+    LocalFailure,
+    NotSent,
+    Request,
+    RequestKind,
+    Response,
+)
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import Act, Received, SocketServer, answer, raw, reset

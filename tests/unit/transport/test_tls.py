@@ -7,7 +7,8 @@ import ssl
 import pytest
 
 from pyrqlite._transport import Transport, TransportOptions
-from pyrqlite._transport.io import (
+from pyrqlite._transport.blocking import Urllib3Transport
+from pyrqlite._transport.sans_io import (
     AnswerLost,
     NotSent,
     Request,
@@ -15,7 +16,6 @@ from pyrqlite._transport.io import (
     Response,
     TransportError,
 )
-from pyrqlite._transport.threads import Urllib3Transport
 from pyrqlite.errors import Error
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport

@@ -14,7 +14,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import _transport
-from pyrqlite._transport.io import AnswerLost, NodeUnresponsive, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import AnswerLost, NodeUnresponsive, Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import (

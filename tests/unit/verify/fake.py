@@ -15,7 +15,7 @@ import apsw
 import apsw.ext
 
 from pyrqlite._runner import run
-from pyrqlite._transport.io import NotSent, Request, Response
+from pyrqlite._transport.sans_io import NotSent, Request, Response
 from pyrqlite.admin import Report, verify
 from pyrqlite.admin._verify.report import ComparedRow
 from pyrqlite.node import Node
@@ -175,7 +175,7 @@ class FakeCluster:
     def connected(self) -> Iterator[None]:
         """Have all connections lead to this cluster."""
         with (
-            patch("pyrqlite._transport.threads.Urllib3Transport", lambda wire: self),
+            patch("pyrqlite._transport.blocking.Urllib3Transport", lambda wire: self),
             patch(
                 "pyrqlite._cluster.cluster.has_name", lambda node: False
             ),  # no resolver knows them

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import AccessDeniedError, OperationalError, ProgrammingError
-from pyrqlite._transport.io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
 from pyrqlite.admin import verify
 from tests.unit.verify.fake import Event, FakeCluster, FakeNode, found
 

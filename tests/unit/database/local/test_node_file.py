@@ -15,10 +15,10 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite import InterfaceError, _forks
-from pyrqlite._database.local import node_file
-from pyrqlite._database.local.node_file import FileState, NodeFile
-from pyrqlite._plan.driver_tables import VERSIONS, create
+from pyrqlite import InterfaceError, _fork_safety
+from pyrqlite._plan.binding.system_table_names import VERSIONS, create
+from pyrqlite._replica import file_reader
+from pyrqlite._replica.file_reader import FileState, NodeFile
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import Query, parse
 from pyrqlite.types import adapt
@@ -55,10 +55,10 @@ def file(
     node: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[NodeFile]:
     """The same file, as an application reads it. A busy machine does not end a read."""
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1e6)
-    opened = node_file.acquire(str(tmp_path / "db.sqlite"))
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
+    opened = file_reader.acquire(str(tmp_path / "db.sqlite"))
     yield opened
-    node_file.release(opened)
+    file_reader.release(opened)
 
 
 def query(sql: str, *values: Any) -> Query:
@@ -101,9 +101,9 @@ def test_files_of_a_killed_node_stay_as_they_are(node: sqlite3.Connection, tmp_p
     for name in ("db.sqlite", "db.sqlite-wal", "db.sqlite-shm"):
         shutil.copy(tmp_path / name, killed)
     before = {found.name: found.stat().st_size for found in killed.iterdir()}
-    file = node_file.acquire(str(killed / "db.sqlite"))
+    file = file_reader.acquire(str(killed / "db.sqlite"))
     assert rows(file, BY_KEY, 1)
-    node_file.release(file)
+    file_reader.release(file)
     assert {found.name: found.stat().st_size for found in killed.iterdir()} == before
 
 
@@ -127,18 +127,18 @@ def test_who_may_open_it(
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
         monkeypatch.setattr(os, "access", lambda *_, answer=may_write: answer)
         if is_allowed:
-            node_file.check_access(path)
+            file_reader.check_access(path)
         else:
             with pytest.raises(InterfaceError, match="run it as the user of rqlited"):
-                node_file.check_access(path)
+                file_reader.check_access(path)
 
 
 def test_one_connection_for_the_process(file: NodeFile, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path)
-    other = node_file.acquire(str(tmp_path / "link" / "db.sqlite"))
+    other = file_reader.acquire(str(tmp_path / "link" / "db.sqlite"))
     assert other is file
     assert rows(file, BY_KEY, 1)
-    node_file.release(other)
+    file_reader.release(other)
     assert file._connection is not None
 
 
@@ -259,9 +259,9 @@ def test_columns_from_before_another_thread_has_opened_it_again(
 
 
 def test_a_long_read_ends(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_file, "_STEPS", 1)
+    monkeypatch.setattr(file_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 0)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 0)
     assert rows(file, BY_KEY, 1) is None
 
 
@@ -284,7 +284,7 @@ def test_after_an_error_it_pauses(
     file: NodeFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
-    monkeypatch.setattr(node_file, "monotonic", lambda: now)
+    monkeypatch.setattr(file_reader, "monotonic", lambda: now)
     assert rows(file, BY_KEY, 1)
     (tmp_path / "db.sqlite-shm").rename(tmp_path / "away")
     assert rows(file, BY_KEY, 1) is None
@@ -299,15 +299,15 @@ def test_an_event_loop_waits_less(file: NodeFile, monkeypatch: pytest.MonkeyPatc
     async def read() -> Any:
         return rows(file, BY_KEY, 1)
 
-    monkeypatch.setattr(node_file, "_STEPS", 1)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS_IN_LOOP", -1)
+    monkeypatch.setattr(file_reader, "_STEPS", 1)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", -1)
     assert rows(file, BY_KEY, 1)
     assert asyncio.run(read()) is None
 
 
 def test_a_long_count_is_not_repeated(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing can interrupt it."""
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
     assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
 
@@ -321,7 +321,7 @@ def test_named_placeholders(file: NodeFile) -> None:
 def test_a_table_that_arrives_later(
     file: NodeFile, node: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(node_file, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
     sql = "SELECT id FROM late WHERE id = 1"
     assert rows(file, sql) is None
     node.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
@@ -332,12 +332,12 @@ def test_a_long_read_is_not_tried_again_at_once(
     file: NodeFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
-    monkeypatch.setattr(node_file, "monotonic", lambda: now)
-    monkeypatch.setattr(node_file, "_STEPS", 1)
+    monkeypatch.setattr(file_reader, "monotonic", lambda: now)
+    monkeypatch.setattr(file_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
     assert rows(file, BY_KEY, 1) is None
-    monkeypatch.setattr(node_file, "_MOST_SECONDS", 1)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1)
     now += 1
     assert rows(file, BY_KEY, 1) is None
     assert rows(file, "SELECT id FROM u WHERE id = 1")
@@ -360,9 +360,9 @@ def test_ctrl_c_during_a_read_is_not_lost(file: NodeFile) -> None:
 
 def test_a_link_to_the_file(node: sqlite3.Connection, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "db.sqlite")
-    file = node_file.acquire(str(tmp_path / "link"))
+    file = file_reader.acquire(str(tmp_path / "link"))
     assert rows(file, BY_KEY, 1)
-    node_file.release(file)
+    file_reader.release(file)
 
 
 def test_two_threads_fork_at_once(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -370,13 +370,13 @@ def test_two_threads_fork_at_once(file: NodeFile, monkeypatch: pytest.MonkeyPatc
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
         lock = threading.Semaphore(3)
         patch.setattr(file, "_lock", lock)
-        patch.setattr(node_file, "_files", {"": file})
-        patch.setattr(_forks, "_forking", threading.Semaphore(2))
-        patch.setattr(_forks, "_barriers", set())
-        _forks._stop_threads()
-        other.submit(_forks._stop_threads).result()
-        _forks._resume_threads()
-        other.submit(_forks._resume_threads).result()
+        patch.setattr(file_reader, "_files", {"": file})
+        patch.setattr(_fork_safety, "_forking", threading.Semaphore(2))
+        patch.setattr(_fork_safety, "_barriers", set())
+        _fork_safety._stop_threads()
+        other.submit(_fork_safety._stop_threads).result()
+        _fork_safety._resume_threads()
+        other.submit(_fork_safety._resume_threads).result()
     assert all(lock.acquire(blocking=False) for _ in range(3))
 
 

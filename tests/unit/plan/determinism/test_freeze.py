@@ -15,13 +15,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan.determinism.calls import calls_in
-from pyrqlite._plan.determinism.constants import plan_constants
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, Frozen, freeze
-from pyrqlite._protocol.errors import statement_error
-from pyrqlite._sql.functions import Meaning, meaning_of
+from pyrqlite._plan.determinism.static_rewrites import plan_constants
+from pyrqlite._plan.determinism.volatile_calls import calls_in
+from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql.statement import parse
-from pyrqlite._sql.tokens import TokenKind, significant, tokenize
+from pyrqlite._sql.tokenizer import TokenKind, significant, tokenize
+from pyrqlite._sql.volatile_functions import Meaning, meaning_of
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 from tests.support.properties import examples

@@ -5,7 +5,7 @@ from __future__ import annotations
 import apsw
 import pytest
 
-from pyrqlite._plan.determinism.constants import plan_constants
+from pyrqlite._plan.determinism.static_rewrites import plan_constants
 from pyrqlite._plan.determinism.warnings import write_causes
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import DeterminismWarning

@@ -1,0 +1,78 @@
+"""The commands that copy the database to a file."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import sys
+from contextlib import nullcontext
+
+from pyrqlite._cli.arguments import Commands, add_url_command, confirm, connect
+from pyrqlite._cli.progress import step
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    backup = add_url_command(commands, "backup", _backup, "copy the database to a file")
+    backup.add_argument("file", help="the file to write; - is the standard output")
+    backup.add_argument(
+        "--format", choices=("binary", "delete", "sql"), default="binary", help="default: binary"
+    )
+    backup.add_argument("--vacuum", action="store_true", help="leave out free pages (binary)")
+    backup.add_argument("--compress", action="store_true", help="compress it with gzip")
+    backup.add_argument("--table", action="append", default=[], help="only this table (sql)")
+    export = add_url_command(
+        commands,
+        "export",
+        _export,
+        "write a plain SQLite file, without the driver's tables and triggers",
+    )
+    export.add_argument("file", help="the file to write")
+    for command in (backup, export):
+        command.add_argument("--yes", action="store_true", help="replace the file if it exists")
+
+
+def _may_write(options: argparse.Namespace) -> bool:
+    return not os.path.isfile(options.file) or confirm(options, f"This replaces {options.file}.")
+
+
+def _backup(options: argparse.Namespace) -> int:
+    if options.file != "-" and not _may_write(options):
+        return 1
+    # A bar would draw over a pager, and fill the mail of cron.
+    shown = step("Copying") if options.file != "-" and sys.stderr.isatty() else nullcontext()
+    with connect(options.url) as connection, shown as progress:
+        size = connection.admin.backup(
+            sys.stdout.buffer if options.file == "-" else options.file,
+            fmt=options.format,
+            vacuum=options.vacuum,
+            compress=options.compress,
+            tables=options.table,
+            progress=progress,
+        )
+    print(f"The backup is complete: {size:,} bytes.", file=sys.stderr)
+    return 0
+
+
+def _export(options: argparse.Namespace) -> int:
+    from pyrqlite.admin._backup.backup_files import open_target, temporary_file
+    from pyrqlite.admin._import.standalone_file import make_plain
+
+    if options.file == "-":
+        options.parser.error("name a file")
+    if not _may_write(options):
+        return 1
+    with (
+        connect(options.url) as connection,
+        open_target(options.file) as target,
+        temporary_file() as copy,
+    ):
+        with step("Reading the cluster") as progress:
+            connection.admin.backup(copy, progress=progress)
+        with step("Removing the driver's tables and triggers"):
+            make_plain(copy.name)
+            with open(copy.name, "rb") as plain:
+                shutil.copyfileobj(plain, target)
+    print(f"Wrote {options.file}, a plain SQLite file.")
+    return 0

@@ -1,0 +1,87 @@
+"""The command `run`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import signal
+import sys
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from pyrqlite._cli.arguments import Commands, password_of
+
+if TYPE_CHECKING:
+    from pyrqlite._facade.redirect import Redirection
+
+_DATABASE = re.compile(r"(.+?)=(https?://.+)", re.IGNORECASE | re.DOTALL)
+
+
+def add_commands(commands: Commands) -> None:
+    """Add the commands of this module."""
+    parser = commands.add_parser(
+        "run",
+        help="run a Python program with a cluster in place of its SQLite file",
+        description="Run a Python program with a cluster in place of its SQLite file.",
+        usage="pyrqlite run --database FILE=URL -- PROGRAM [ARGUMENT ...]",
+    )
+    parser.add_argument(
+        "--database",
+        action="append",
+        required=True,
+        type=_file_and_url,
+        metavar="FILE=URL",
+        help="the file, and its cluster: app.db=http://node1:4001,node2:4001. Repeat it for other files "
+        "and clusters. The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
+    )
+    parser.add_argument("program", nargs="+", metavar="PROGRAM", help="with its arguments")
+    parser.set_defaults(run=_run)
+
+
+def _file_and_url(text: str) -> tuple[str, str]:
+    if not (match := _DATABASE.fullmatch(text)):
+        raise argparse.ArgumentTypeError(
+            "write FILE=URL, with a URL that begins with http or https. Several nodes follow it with commas, "
+            "as in host1:4001,host2:4001"
+        )
+    return os.path.expanduser(match[1]), match[2]
+
+
+def _run(options: argparse.Namespace) -> int:
+    """Become the program. So it gets each signal once, and its exit code is that of the command."""
+    from pyrqlite._database.state.database import forget_clusters
+    from pyrqlite._facade.redirect import Redirection
+
+    redirections = [Redirection(path, url, password_of(url)) for path, url in options.database]
+    forget_clusters()
+    _report_at_end(redirections)
+    for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(ignored_by_python, signal.SIG_DFL)
+    try:
+        os.execvp(options.program[0], options.program)
+    except OSError as error:
+        for redirection in redirections:
+            redirection.close()
+        print(f"pyrqlite: cannot run {options.program[0]}: {error.strerror}", file=sys.stderr)
+        return 127 if isinstance(error, FileNotFoundError) else 126  # as a shell does
+
+
+def _report_at_end(redirections: Sequence[Redirection]) -> None:
+    """Leave a process behind that waits for the end of the program: that closes a pipe."""
+    reader, writer = os.pipe()
+    os.set_inheritable(writer, True)
+    if child := os.fork():
+        os.close(reader)
+        os.waitpid(child, 0)
+        return
+    try:
+        os.setsid()  # signals to the program's group are not for it
+        if not os.fork():  # a program that waits for all its children must not find it
+            for descriptor in (0, 1, writer):
+                os.close(descriptor)
+            os.read(reader, 1)
+            for redirection in redirections:
+                redirection.report()
+    finally:
+        os._exit(0)

@@ -1,0 +1,373 @@
+"""The lasting sandbox of a connection. It has what only the client has: TEMP objects, attached files and functions.
+
+Its main database is empty between statements. The tables of the cluster that one needs are made for it, and are
+gone afterwards. So no copy can be old.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import Any
+
+import apsw
+
+from pyrqlite._client_objects.name_resolution import TEMP
+from pyrqlite._client_objects.python_functions import Authorizer, Functions
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
+from pyrqlite._plan.conflicts.predicate import Layout, Row
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._sandbox.sandbox import Columns, Sandbox
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import (
+    INTERNAL_PREFIX,
+    Column,
+    Schema,
+    SchemaObject,
+    Table,
+    View,
+    reachable,
+)
+from pyrqlite._sql.statement import Statement, parse
+from pyrqlite.errors import DatabaseError, IntegrityError, ProgrammingError
+from pyrqlite.types import Value
+
+_INSTRUCTIONS_PER_CHECK = 1000
+_LONGEST_WAIT = 2**31 - 1  # milliseconds
+_MOST_FILES = 10  # SQLite's default
+_SETTINGS = ("case_sensitive_like", "legacy_alter_table", "recursive_triggers")
+
+
+class ConnectionSandbox(Sandbox):
+    """All methods raise the errors of the driver."""
+
+    def __init__(self, encoding: str) -> None:
+        super().__init__(empty_copy(encoding, cached_statements=100, reads_uris=True))
+        self.files: dict[str, str] = {}
+        # A statement runs, and may call the program.
+        self.is_busy = False
+        self._temporary: dict[str, View | None] | None = None
+        self._functions, self._settings = Functions(), frozenset[str]()
+        self._savepoints = 0
+
+    def configure(
+        self, functions: Functions, settings: Set[str], lock_seconds: float | None
+    ) -> None:
+        """Take over the functions and the PRAGMAs of the connection."""
+        for name in _SETTINGS:
+            if (name in settings) != (name in self._settings):
+                self.sqlite.pragma(name, name in settings)
+        if functions is not self._functions or settings != self._settings:
+            functions.define_in(self.sqlite, self._functions)
+            self._functions, self._settings = functions, frozenset(settings)
+        # Also without files, since the first ATTACH may have to wait.
+        wait = _LONGEST_WAIT if lock_seconds is None else lock_seconds * 1000
+        self.sqlite.set_busy_timeout(int(min(wait, _LONGEST_WAIT)))
+
+    # Its private objects
+
+    @property
+    def temporary(self) -> Mapping[str, View | None]:
+        """All objects of TEMP by their folded names; for a view, its definition."""
+        if self._temporary is None:
+            found = self._ask(
+                "SELECT type, name, sql FROM temp.sqlite_schema ORDER BY type <> 'trigger'"
+            )
+            self._temporary = {
+                fold(name): View(name, sql) if kind == "view" else None for kind, name, sql in found
+            }
+        return self._temporary
+
+    def file_with(self, name: str) -> str | None:
+        """Return the first attached database that has an object. Other programs may have made it."""
+        query = "SELECT 1 FROM {}.sqlite_schema WHERE name = ? COLLATE NOCASE"
+        return next(
+            (each for each in self.files if self._ask(query.format(quote_name(each)), name)), None
+        )
+
+    def table(self, database: str, name: str) -> Table | None:
+        """Return the columns of an ordinary table, without its keys."""
+        found = self._ask(
+            f"SELECT sql, strict FROM {quote_name(database)}.sqlite_schema AS s JOIN pragma_table_list(?1) AS t"
+            " USING (name) WHERE t.schema = ?2 COLLATE NOCASE AND t.type = 'table' AND s.type = 'table'",
+            name,
+            database,
+        )
+        described = self._ask("SELECT name, type FROM pragma_table_xinfo(?, ?)", name, database)
+        columns = tuple(
+            Column(column, declared, False, None, 0, 0) for column, declared in described
+        )
+        return next(
+            (Table(name, "table", sql, False, strict, columns, (), ()) for sql, strict in found),
+            None,
+        )
+
+    def distinct(self, database: str, name: str, column: str, most: int) -> Sequence[Value]:
+        """Return at most so many of the values in a column, without NULL."""
+        column, table = quote_name(column), f"{quote_name(database)}.{quote_name(name)}"
+        query = f"SELECT DISTINCT {column} FROM {table} WHERE {column} NOT NULL LIMIT ?"
+        return [value for [value] in self._ask(query, most)]
+
+    @property
+    def has_foreign_keys(self) -> bool:
+        """Whether a private table may have one."""
+        return bool(
+            self.files
+            or self._ask("SELECT 1 FROM temp.sqlite_schema WHERE sql LIKE '%references%'")
+        )
+
+    def _ask(self, query: str, *values: Value) -> list[tuple[Any, ...]]:
+        with _errors():
+            return self.sqlite.execute(query, values).fetchall()
+
+    @contextmanager
+    def opening_files(self) -> Iterator[None]:
+        """Return a block for an ATTACH, DETACH or VACUUM of the program. No SQL from the server runs in it."""
+        self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MOST_FILES)
+        try:
+            yield
+        finally:
+            self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
+            names = (name for name in self.sqlite.db_names() if name not in ("main", TEMP))
+            self.files = {fold(name): self.sqlite.db_filename(name) for name in names}
+
+    # The cluster's tables
+
+    @contextmanager
+    def with_tables(
+        self,
+        schema: Schema | None,
+        names: Iterable[str],
+        *,
+        keeps: bool = False,
+        for_writes: bool = False,
+    ) -> Iterator[None]:
+        """Return a block in which these tables and views of the cluster exist, without rows.
+
+        With `for_writes`, so do those that their triggers and foreign keys use.
+        All that happens in it is undone, unless it `keeps` its writes and ends without an error.
+        """
+        was_open, self.copy = self.sqlite.in_transaction, SchemaCopy(self.sqlite)
+        self._ask("SAVEPOINT statement")
+        try:
+            if schema is not None:
+                self._make(schema, names, for_writes)
+            yield
+            if keeps:
+                self._drop_tables()
+                self._ask("RELEASE statement")
+                return
+            self._undo(was_open)
+        except BaseException:
+            self._undo(was_open)
+            self._temporary = None
+            raise
+        finally:
+            self.loaded.clear()
+
+    def _make(self, schema: Schema, names: Iterable[str], for_writes: bool) -> None:
+        def needed_by(name: str) -> set[str]:
+            table, view = schema.tables.get(name), schema.views.get(name)
+            used = names_in(view.definition) if view else set()
+            if table is not None and table.kind == "shadow":
+                used.add(name.rpartition("_")[0])
+            if name == "sqlite_sequence":  # SQLite makes it with the first such table
+                used.update(other for other, each in schema.tables.items() if each.autoincrement)
+            if for_writes:
+                used.update(
+                    schema.children_of(name),
+                    (key.parent for key in table.foreign_keys) if table else (),
+                )
+                used.update(*(names_in(each.definition) for each in schema.triggers_on(name)))
+            return used & schema.objects.keys()
+
+        found = {name for name in names if name in schema.objects}
+        if len(found) < len(schema.objects):
+            found.update(reachable(found, needed_by))
+        objects = sorted(
+            (each for name in found for each in schema.objects[name]), key=lambda each: each.place
+        )
+        own = (
+            each
+            for each in objects
+            if each.kind != "trigger" or not each.name.startswith(INTERNAL_PREFIX)
+        )
+        self.copy.add(map(self._in_main, own), schema)
+        if any(name.startswith("sqlite_stat") for name in found):
+            self._ask("ANALYZE main.sqlite_schema")  # it makes these tables
+
+    def _in_main(self, found: SchemaObject) -> SchemaObject:
+        """Return an object whose text cannot mean a private one. A second statement in it might reach a file."""
+        if (sql := found.sql) is None:
+            return found
+        with suppress(ProgrammingError):
+            if isinstance(root := parse(sql).tree, tree.Create) and root.name.schema is None:
+                return replace(found, sql=f"{sql[: root.name.start]}main.{sql[root.name.start :]}")
+        self.copy.missing.append(found)
+        return replace(found, sql=None)
+
+    def load_all(self, found: Iterable[tuple[Layout, Sequence[Row]]]) -> None:
+        """Store rows as they are. A CHECK may need a function of the server, and a parent table may be gone."""
+        self.sqlite.pragma("ignore_check_constraints", True)
+        try:
+            with self._without_keys():
+                for layout, rows in found:
+                    if any(each.name == layout.table.name for each in self.copy.missing):
+                        raise NeedsServer(
+                            f"the client's SQLite cannot read the definition of {layout.name}"
+                        )
+                    self.load(layout, rows)
+        finally:
+            self.sqlite.pragma("ignore_check_constraints", False)
+
+    def stage(self, width: int, rows: Iterable[Row]) -> str:
+        """Store the rows of a result inside `with_tables`, and return the query for them."""
+        table = f"main.{INTERNAL_PREFIX}rows"
+        self._ask(f"CREATE TABLE {table} ({','.join(f'c{n}' for n in range(width))})")
+        with _errors():
+            self.sqlite.executemany(f"INSERT INTO {table} VALUES ({','.join('?' * width)})", rows)
+        return (
+            f"SELECT * FROM {table} WHERE true"  # without WHERE, an upsert would be read as a join
+        )
+
+    def _drop_tables(self) -> None:
+        # A virtual table drops its shadow tables, which come after it.
+        listed = "SELECT type, name FROM main.sqlite_schema WHERE type IN ('table', 'view') ORDER BY rowid"
+        found = [each for each in self._ask(listed) if each[1] != "sqlite_sequence"]
+        if found:
+            with self._without_keys():
+                for kind, name in found:
+                    self._ask(f"DROP {kind} IF EXISTS main.{quote_name(name)}")
+
+    def _undo(self, was_open: bool) -> None:
+        if self.sqlite.in_transaction:  # some errors roll all back
+            self._ask("ROLLBACK TO statement; RELEASE statement" if was_open else "ROLLBACK")
+
+    @contextmanager
+    def _without_keys(self) -> Iterator[None]:
+        was_on = self.enforces_foreign_keys
+        self.enforce_foreign_keys(False)
+        try:
+            yield
+        finally:
+            self.enforce_foreign_keys(was_on)
+
+    # Statements of the program
+
+    def compile(self, statement: Statement, authorizer: Authorizer | None = None) -> Columns:
+        """Return the columns of a statement, and do not run it."""
+        with self._calling_program(authorizer):
+            return self.describe(statement.text, statement.placeholders.count)
+
+    def execute(
+        self,
+        statement: Statement,
+        values: Row,
+        must_stop: Callable[[], bool] | None = None,
+        authorizer: Authorizer | None = None,
+    ) -> tuple[Columns, list[tuple[Value, ...]]]:
+        """Return the columns and the rows of a statement. It is interrupted as soon as it `must_stop`."""
+        if not (statement.is_dml or statement.is_stateless):
+            self._temporary = None
+        with self._calling_program(authorizer, must_stop):
+            # A statement from the cache would tell the columns that its tables had then.
+            return self.run(statement.text, values, can_cache=False)
+
+    def execute_many(
+        self, write: Statement, rows: Iterable[Row], must_stop: Callable[[], bool] | None
+    ) -> int:
+        """Run a write for each row of values, and return how many rows it has changed."""
+        count = 0
+
+        def counted() -> Iterator[tuple[Value, ...]]:
+            nonlocal count
+            for row in rows:
+                yield tuple(row)
+                count += self.sqlite.changes()
+
+        with self._calling_program(None, must_stop):
+            self.sqlite.executemany(write.text, counted()).fetchall()
+        return count
+
+    @contextmanager
+    def _calling_program(
+        self, authorizer: Authorizer | None, must_stop: Callable[[], bool] | None = None
+    ) -> Iterator[None]:
+        self.is_busy = True
+        self.sqlite.set_progress_handler(must_stop, _INSTRUCTIONS_PER_CHECK)
+        if authorizer is not None:  # this also makes SQLite compile all statements again
+            self.sqlite.authorizer = authorizer
+        try:
+            with _errors():
+                yield
+        finally:
+            self.is_busy = False
+            self.sqlite.set_progress_handler(None)
+            if authorizer is not None:
+                self.sqlite.authorizer = None
+
+    # The transaction of the connection. It has a savepoint here only if a statement has run after that.
+
+    def join(self, savepoints: int) -> None:
+        """Have the next statement belong to a transaction with so many savepoints."""
+        if not self.sqlite.in_transaction:
+            self._ask("BEGIN")
+            self._savepoints = 0
+        self.keep_savepoints(savepoints)
+        while self._savepoints < savepoints:
+            self._ask(f"SAVEPOINT s{self._savepoints}")
+            self._savepoints += 1
+
+    def keep_savepoints(self, count: int) -> None:
+        """Release all savepoints but the first ones."""
+        if count < self._savepoints:
+            self._ask(f"RELEASE s{count}")
+            self._savepoints = count
+
+    def rollback_to(self, count: int) -> None:
+        """Undo what has happened after the last of so many savepoints."""
+        if count <= self._savepoints:
+            self._ask(f"ROLLBACK TO s{count - 1}")
+            self._savepoints, self._temporary = count, None
+
+    def prepare_commit(self) -> None:
+        """Raise now what would fail the commit: a deferred foreign key, or a reader of a file."""
+        if self.sqlite.status(apsw.SQLITE_DBSTATUS_DEFERRED_FKS)[0]:
+            raise statement_error("FOREIGN KEY constraint failed")
+        if self.files:
+            with _errors():
+                self.sqlite.cache_flush()  # it takes the exclusive locks
+
+    def commit(self) -> None:
+        """Commit the transaction."""
+        if self.sqlite.in_transaction:
+            self._ask("COMMIT")
+
+    def rollback(self) -> None:
+        """Roll back the transaction, if there still is one."""
+        self._savepoints, self._temporary = 0, None
+        if self.sqlite.in_transaction:
+            self._ask("ROLLBACK")
+
+
+@contextmanager
+def _errors() -> Iterator[None]:
+    """Return a block whose errors are those of the driver."""
+    try:
+        yield
+    except apsw.Error as error:
+        code = getattr(error, "extendedresult", apsw.SQLITE_ERROR)
+        # After `cache_flush`, SQLite has no text for it.
+        text = "database is locked" if isinstance(error, apsw.BusyError) else str(error)
+        found = statement_error(text, is_of_server=False)
+        if isinstance(error, apsw.ConstraintError):
+            found = IntegrityError(str(error))
+        elif isinstance(error, apsw.AuthError | apsw.NotADBError):
+            found = DatabaseError(str(error))
+        names = apsw.mapping_extended_result_codes | apsw.mapping_result_codes
+        found.sqlite_errorname, found.sqlite_errorcode = str(names.get(code, "SQLITE_ERROR")), code
+        raise found from None

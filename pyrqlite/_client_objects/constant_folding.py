@@ -1,0 +1,31 @@
+"""Find the calls in a query that have one result for all rows. The client can compute them first."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.volatile_functions import JSON_TABLES
+
+
+def constant_calls(
+    root: tree.Node, is_constant: Callable[[tree.Call, bool], bool]
+) -> list[tuple[tree.Call, bool]]:
+    """Return such calls in the order of the text, and for each whether a virtual table of the server needs that.
+
+    `is_constant` gets the same two, and says whether the function of a call may be computed once.
+    """
+    parts: list[tuple[tree.Node | None, bool]] = [
+        *((each.where, False) for each in root.walk(tree.Select)),
+        *((each.arguments, each.name.folded not in JSON_TABLES) for each in root.walk(tree.Table)),
+        *((each.pattern, True) for each in root.walk(tree.Like) if each.operator == "MATCH"),
+    ]
+    found = {
+        call: is_needed
+        for part, is_needed in parts
+        for call in (part.walk(tree.Call) if part else ())
+        # SQLite passes the collation of an argument on to the result.
+        if not (call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate))
+        and all(is_constant(each, is_needed) for each in call.walk(tree.Call))
+    }
+    return sorted(found.items(), key=lambda item: item[0].start)

@@ -1,0 +1,502 @@
+"""Run the statements that use what only the client has: a TEMP object, an attached file or a function.
+
+| statement | how it runs |
+|---|---|
+| a query, or a write to a private table | in the connection's sandbox, on the covers of the cluster's tables |
+| a copy from the cluster into a private table | its query on the server |
+| a write to the cluster | split: its query as above, then a write of constants |
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from copy import copy
+from typing import TYPE_CHECKING
+
+from pyrqlite._client_objects.attach import attach
+from pyrqlite._client_objects.constant_folding import constant_calls
+from pyrqlite._client_objects.name_resolution import TEMP, Placement
+from pyrqlite._client_objects.prefetch_plan import query_covers
+from pyrqlite._client_objects.routing import (
+    client_cause,
+    operations_of,
+    operations_of_columns,
+    place,
+    schema_of,
+)
+from pyrqlite._client_objects.split_executor import write_split
+from pyrqlite._client_objects.stable_column_names import add_value, arranged, rewrite, with_numbers
+from pyrqlite._database.prepare import Rows
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.implicit_transaction import in_own_transaction
+from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
+from pyrqlite._plan.conflicts.predicate import Layout, Row
+from pyrqlite._plan.determinism.freeze import unknown_state
+from pyrqlite._plan.effects.change_counters import NO_ROWID
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS, statement_error
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.parameters import bind_stored
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite._sql.text_edits import Edit
+from pyrqlite._transaction.statements.split_write import add_outcome
+from pyrqlite._transaction.workspace.predicate_queries import fetch_statement, rows_in_value
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import (
+    DatabaseError,
+    Error,
+    InvalidStatementError,
+    NotReplicatedWarning,
+    NotSupportedError,
+    OperationalError,
+    warn,
+)
+from pyrqlite.types import Value
+
+if TYPE_CHECKING:
+    from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
+
+# Runs a statement that has nothing of the client.
+Server = Callable[[EngineSession, Statement, Rows, CallOptions], Flow[Outcome]]
+_Fetched = list[tuple[Layout, Sequence[Row]]]
+_MOST_RECURRING_VALUES = 32  # the texts for longer lists are not worth a place in a cache
+_MISSING_FUNCTION = re.compile(r"no such function: (\w+)")
+
+
+class ClientRunError(OperationalError, NotSupportedError):
+    """A statement needs something of the client, and something of the server. Nothing was applied."""
+
+
+def execute_anywhere(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, server: Server
+) -> Flow[Outcome]:
+    """Run a statement of a connection that may have something of its own. Raises ClientRunError."""
+    client = session.client_state()
+    while True:
+        try:
+            cause = None
+            if (
+                not client.is_empty
+                or statement.is_temporary
+                or statement.kind is StatementKind.ATTACHMENT
+            ):
+                cause = yield from client_cause(session, statement, options)
+            if cause is None:
+                return (yield from server(session, statement, rows, options))
+            return (yield from _ClientRun(session, options, server).execute(statement, rows, cause))
+        except InvalidStatementError as error:
+            # Only the server knows whether an extension has given it the functions that `sqlite3` has.
+            missing = _MISSING_FUNCTION.match(str(error).lower())
+            if not (
+                session.has_sqlite3_interface
+                and missing
+                and missing[1] in MATH_FUNCTIONS - client.names
+            ):
+                raise
+            client.names |= {missing[1]}
+
+
+class _ClientRun:
+    """One statement."""
+
+    def __init__(self, session: EngineSession, options: CallOptions, server: Server) -> None:
+        self._session, self._client, self._server = session, session.client_state(), server
+        self._options = options.replace(batch_rows=0)
+
+    def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[Outcome]:
+        """Return the outcome for these rows of values. The server cannot do what `cause` says."""
+        session = self._session
+        if self._options.queue:
+            raise ClientRunError(
+                f"the server cannot {cause}, so the statement cannot be queued: leave out `queue`"
+            )
+        if (transaction := session.drop_refused()) is not None:
+            transaction.check_usable()
+        try:
+            return (yield from self._run(statement, rows))
+        except NeedsServer as reason:
+            yield from self._raise_own_error(statement)
+            raise ClientRunError(
+                f"the server cannot {cause}, and the client cannot run the statement: {reason}. "
+                "Read the rows with a narrower query, compute in the program, and bind the results"
+            ) from None
+
+    def _raise_own_error(self, statement: Statement) -> Flow[None]:
+        """Raise the error of a statement that is just wrong."""
+        if statement.kind is StatementKind.PRAGMA or self._is_nested:
+            return
+        schema, sandbox = (yield from schema_of(self._session)), self._client.open(self._session)
+        with sandbox.with_tables(schema, schema.objects):
+            if sandbox.copy.is_complete:
+                sandbox.compile(statement)
+
+    @property
+    def _is_nested(self) -> bool:
+        """Whether a function of the program runs this statement."""
+        return self._client.sandbox is not None and self._client.sandbox.is_busy
+
+    def _run(self, statement: Statement, rows: Rows) -> Flow[Outcome]:
+        session, root = self._session, statement.tree
+        if isinstance(root, tree.Unknown):
+            raise NeedsServer("the driver cannot read its syntax")
+        placement = yield from place(session, self._client, statement)
+        if self._is_nested and (placement.private or statement.kind is StatementKind.ATTACHMENT):
+            raise NeedsServer("a function runs it during another statement")
+        if len(rows) == 1:
+            bind_stored(rows[0])  # for its errors
+        if statement.kind is StatementKind.ATTACHMENT:
+            attach(self._client, self._client.open(session), statement, rows[0])
+            return Outcome()
+        if placement.target is not None or _sets_value(statement):
+            return (yield from self._write_private(with_numbers(statement), rows, placement))
+        if statement.is_dml:
+            return (yield from write_split(session, statement, rows, self._options, self._run_part))
+        if isinstance(root, tree.CreateTableAs):
+            return (yield from self._as_one(lambda: self._create_shared(statement, rows[0])))
+        if statement.kind is StatementKind.DEFINITION:
+            raise NeedsServer("each node has to compute it for each later write")
+        return (yield from self._query(statement, [*rows[0]]))
+
+    def _run_part(self, statement: Statement, rows: Rows) -> Flow[Outcome]:
+        """Run the query of a split write, or its write of constants."""
+        cause = yield from client_cause(self._session, statement, self._options)
+        if cause is None:
+            return (yield from self._server(self._session, statement, rows, self._options))
+        if statement.kind is not StatementKind.READ:
+            raise NeedsServer("a trigger, a definition, ON CONFLICT or RETURNING needs that")
+        return (yield from self._query(statement, [*rows[0]]))
+
+    def _send(
+        self, query: Statement, values: Sequence[Value], locks: bool = False
+    ) -> Flow[Outcome]:
+        if locks:
+            query = parse_once(f"{query.text} FOR UPDATE")
+        return self._server(self._session, query, [arranged(query, values)], self._options)
+
+    # Queries
+
+    def _query(self, given: Statement, values: list[Value]) -> Flow[Outcome]:
+        session, client = self._session, self._client
+        query = with_numbers(given)
+        if client.authorizer is None and query.kind is StatementKind.READ:
+            query, before = self._with_constants(query, values), query
+            if query is not before and not (yield from client_cause(session, query, self._options)):
+                return (yield from self._send(query, values, given.locks))
+        placement = yield from place(session, client, query)
+        schema = yield from self._schema_for(placement)
+        found = yield from self._fetch(query, values, placement, schema, given.locks)
+        sandbox = client.open(session)
+        if (
+            session.transaction is not None
+            and session.transaction.is_explicit
+            and {*placement.private.values()} - {TEMP}
+        ):
+            session.transaction.join(sandbox)  # it keeps its view of a file
+        with self._tables(sandbox, placement, schema, found):
+            self._set_rowid(sandbox, query)
+            columns, result = sandbox.execute(
+                query, arranged(query, values), client.must_stop, client.authorizer
+            )
+        return Outcome(columns or None, result, len(result))
+
+    def _schema_for(self, placement: Placement) -> Flow[Schema | None]:
+        """Return the schema if a statement may use the cluster. Else it sends nothing."""
+        if placement.shared or placement.shows_schema:
+            return (yield from schema_of(self._session, is_confirmed=True))
+        return None
+
+    def _fetch(
+        self,
+        statement: Statement,
+        values: list[Value],
+        placement: Placement,
+        schema: Schema | None,
+        locks: bool,
+    ) -> Flow[_Fetched]:
+        """Return all rows of the cluster that a statement can touch. It is a read like any other."""
+        session, names = self._session, self._client.names
+        roots = [statement.tree, *(view.definition for view in placement.views.values())]
+        unknown = operations_of(roots, schema) - names
+        if name := min(unknown & {"changes", "total_changes"}, default=None):
+            raise NeedsServer(f"it calls {name}()")
+        if schema is None or statement.kind in (StatementKind.PRAGMA, StatementKind.EXPLAIN):
+            return []
+        if name := min(unknown & session.database.capabilities.overridden, default=None):
+            raise NeedsServer(f"an extension of the server has replaced {name}")
+        # The server must not compare a column that an authorizer hides, or that only the client can compute.
+        is_narrow = self._client.authorizer is None and names.isdisjoint(
+            operations_of_columns(roots, schema)
+        )
+        covers = query_covers(
+            statement, values, schema, placement, client_names=names if is_narrow else None
+        )
+        if not covers:
+            return []
+        fetch = fetch_statement(covers, session.database.capabilities)
+        if len(values) - len(statement.placeholders.all) <= _MOST_RECURRING_VALUES:
+            fetch = statement.variant(fetch.text)  # to plan it costs more than to run it
+        [texts] = (yield from self._send(fetch, values, locks)).rows
+        if session.has_text_factory:
+            check_texts([texts])  # the client's SQLite cannot get them
+        return [
+            (layout, rows_in_value(layout, text))
+            for layout, text in zip(covers.values(), texts, strict=True)
+        ]
+
+    @contextmanager
+    def _tables(
+        self,
+        sandbox: ConnectionSandbox,
+        placement: Placement,
+        schema: Schema | None,
+        found: _Fetched,
+        *,
+        keeps: bool = False,
+    ) -> Iterator[None]:
+        """Return a block in which the sandbox has the tables of a statement, with these rows."""
+        names = (
+            schema.objects if schema is not None and placement.shows_schema else placement.shared
+        )
+        with nullcontext() if schema is None else sandbox.with_tables(schema, names, keeps=keeps):
+            if schema is not None and placement.shows_schema and sandbox.copy.missing:
+                raise NeedsServer(f"the client's SQLite cannot read {sandbox.copy.missing[0].name}")
+            if found:
+                sandbox.load_all(found)
+            yield
+
+    def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
+        """Have last_insert_rowid() be that of the connection if a statement calls it, and else no rowid."""
+        rowid = self._session.state.last_insert_rowid if statement.calls_state else NO_ROWID
+        if rowid is None:
+            raise unknown_state("last_insert_rowid")
+        sandbox.sqlite.set_last_insert_rowid(rowid)
+
+    def _with_constants(self, query: Statement, values: list[Value]) -> Statement:
+        """Compute the calls that have one result for all rows. Then the server can use its indexes."""
+        client, edits = self._client, list[Edit]()
+
+        def is_constant(call: tree.Call, is_needed: bool) -> bool:
+            found = client.functions.find(call.function, len(call.arguments))
+            if found is None:
+                return call.function in MATH_FUNCTIONS
+            return found.kind == "scalar" and (found.is_deterministic or is_needed)
+
+        for call, is_needed in constant_calls(query.tree, is_constant):
+            if edits and call.start < edits[-1].stop:
+                continue  # it is inside the last one
+            single = parse_once(f"SELECT {query.text_of(call)}")
+            try:
+                [[value]] = client.open(self._session).execute(
+                    single, arranged(single, values), client.must_stop
+                )[1]
+            except DatabaseError:
+                if is_needed:
+                    raise
+                continue  # SQLite may never reach it: ? IS NULL OR name = f(?)
+            edits.append(Edit(call.start, call.stop, add_value(values, value)))
+        return rewrite(query, edits)
+
+    # Writes
+
+    def _as_one(self, write: Callable[[], Flow[Outcome]]) -> Flow[Outcome]:
+        """Run a write of several steps, all or nothing."""
+        transaction = self._session.for_statement(writes=False)
+        if transaction is None:
+            return (yield from in_own_transaction(self._session, lambda _: write()))
+        with transaction.all_or_nothing():
+            return (yield from write())
+
+    def _create_shared(self, given: Statement, values: Row) -> Flow[Outcome]:
+        """Have the sandbox tell the columns, and send the server a table with these, and its rows."""
+        session, create = self._session, with_numbers(given)
+        root = create.tree
+        assert isinstance(root, tree.CreateTableAs)
+        schema = yield from schema_of(session, is_confirmed=True)
+        if root.if_not_exists and root.name.folded in schema.objects:
+            return Outcome()
+        rows = (yield from self._query(parse_once(create.text_of(root.query)), [*values])).rows
+        placement, sandbox = (
+            (yield from place(session, self._client, create)),
+            self._client.open(session),
+        )
+        with sandbox.with_tables(schema, placement.shared):
+            sandbox.execute(_without_rows(create), values)
+            listed = parse_once("SELECT sql FROM main.sqlite_schema ORDER BY rowid DESC LIMIT 1")
+            [[definition]] = sandbox.execute(listed, ())[1]
+        state = copy(session.state)
+        yield from self._server(session, parse_once(str(definition)), [()], self._options)
+        if rows:
+            marks = ",".join("?" * len(rows[0]))
+            insert = parse_once(
+                f"INSERT INTO main.{quote_name(root.name.name.text)} VALUES ({marks})"
+            )
+            yield from self._server(session, insert, rows, self._options)
+        vars(session.state).update(vars(state))  # SQLite does not count these rows
+        return Outcome()
+
+    def _write_private(self, write: Statement, rows: Rows, placement: Placement) -> Flow[Outcome]:
+        """Write to TEMP or to an attached file, in the transaction of the connection if it has one."""
+        session, sandbox = self._session, self._client.open(self._session)
+        self._check_writable(write, placement, sandbox)
+        if isinstance(write.tree, tree.CreateTrigger) and placement.shared:
+            raise NeedsServer(
+                f"a TEMP trigger cannot use {min(placement.shared)}, which is not private"
+            )
+        if write.kind is StatementKind.MAINTENANCE:
+            with sandbox.opening_files():
+                sandbox.execute(write, rows[0], self._client.must_stop)
+            return Outcome()
+        yield from self._follow_foreign_keys(sandbox)
+        is_first = session.transaction is None
+        writes = write.is_dml and not (
+            session.mode.like_sqlite3 and begins_with_common_tables(write)
+        )
+        transaction = session.for_statement(writes=writes)
+        try:
+            outcome = yield from self._write_rows(write, rows, sandbox)
+        except Error as error:
+            if write.is_dml and not isinstance(error, InvalidStatementError):
+                session.state.changes = 0
+            if transaction is not None and transaction.joined and not sandbox.sqlite.in_transaction:
+                yield from transaction.resolve(error, {"ROLLBACK"})
+            elif transaction is not None and is_first and isinstance(error, InvalidStatementError):
+                transaction.discard()  # SQLite would not have begun it
+            raise
+        if write.is_dml and rows:
+            session.state.record(outcome)
+        return outcome
+
+    def _check_writable(
+        self, write: Statement, placement: Placement, sandbox: ConnectionSandbox
+    ) -> None:
+        """Raise the error of a connection that may only read. Warn of the first write to a file."""
+        session, target = self._session, placement.target or placement.private.get(write.tree)
+        if "query_only" in session.state.settings and not (
+            self._client.is_read_only and target == TEMP
+        ):
+            raise statement_error("attempt to write a readonly database")
+        path = sandbox.files.get(target or "")
+        if path and ("attached", path) not in session.database.warned:
+            session.database.warned.add(("attached", path))
+            warn(
+                f"{path} is an attached file, so what is written there is not replicated: keep it in the main "
+                "database, or back up that file",
+                NotReplicatedWarning,
+            )
+
+    def _follow_foreign_keys(self, sandbox: ConnectionSandbox) -> Flow[None]:
+        is_on = self._session.state.foreign_keys
+        if is_on is None and sandbox.has_foreign_keys:
+            schema = yield from current_schema(self._session)
+            is_on = schema is not None and schema.enforces_foreign_keys
+        if bool(is_on) != sandbox.enforces_foreign_keys:
+            sandbox.enforce_foreign_keys(bool(is_on))
+
+    def _write_each(
+        self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
+    ) -> Flow[Outcome]:
+        """Fetch and write for one row after the other. What one writes may lead the next to other rows."""
+        total = Outcome(rowcount=0, total_changes=0, is_complete=True)
+        for row in rows:
+            add_outcome(total, (yield from self._write_rows(write, [row], sandbox)))
+        return total
+
+    def _write_rows(
+        self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
+    ) -> Flow[Outcome]:
+        """Run a write once for each row, all or nothing. The cluster is read first, since that takes time."""
+        session, placement = self._session, (yield from place(self._session, self._client, write))
+        schema = yield from self._schema_for(placement)
+        if len(rows) > 1 and schema is not None and not placement.shared.isdisjoint(schema.objects):
+            return (yield from self._as_one(lambda: self._write_each(write, rows, sandbox)))
+        source = yield from self._source_on_server(write, rows, placement)
+        found: _Fetched = []
+        if rows and source is None:
+            found = yield from self._fetch(write, [*rows[0]], placement, schema, False)
+        if session.transaction is not None:
+            session.transaction.join(sandbox)
+        is_many = schema is None and len(rows) > 1
+        with (
+            sandbox.with_tables(None, (), keeps=True) if is_many else nullcontext(),
+            self._tables(sandbox, placement, schema, found, keeps=True),
+        ):
+            if source is None:
+                return self._count(write, rows, sandbox)
+            return self._copy(write, rows[0], source, sandbox)
+
+    def _source_on_server(
+        self, write: Statement, rows: Rows, placement: Placement
+    ) -> Flow[Outcome | None]:
+        """Return the rows that a write copies, if the server can run its query. That has no limits."""
+        match write.tree:
+            case (
+                tree.Insert(with_=None, query=tree.Query() as root)
+                | tree.CreateTableAs(if_not_exists=False, query=root)
+            ) if len(rows) == 1 and placement.shared:
+                query = parse_once(write.text_of(root))
+                tables = {
+                    each for each in write.tree.walk(tree.Table) if each not in placement.private
+                }
+                if tables <= {*root.walk(tree.Table)} and not (
+                    yield from client_cause(self._session, query, self._options)
+                ):
+                    return (yield from self._send(query, rows[0]))
+        return None
+
+    def _copy(
+        self, write: Statement, values: Row, source: Outcome, sandbox: ConnectionSandbox
+    ) -> Outcome:
+        root = write.tree
+        assert isinstance(root, tree.Insert | tree.CreateTableAs)
+        assert root.query is not None
+        staged = sandbox.stage(len(source.columns or ()), source.rows)
+        if isinstance(root, tree.Insert):
+            insert = rewrite(write, [Edit(root.query.start, root.query.stop, staged)])
+            return self._count(insert, [arranged(insert, values)], sandbox)
+        sandbox.copy.accepts(
+            f"EXPLAIN {write.text_of(root.query)}"
+        )  # for the functions of the server
+        sandbox.execute(_without_rows(write), values)
+        table = write.text_of(root.name)  # without a database, TEMP comes first
+        sandbox.execute(parse_once(f"INSERT INTO {table} {staged}"), ())
+        return Outcome()
+
+    def _count(self, write: Statement, rows: Rows, sandbox: ConnectionSandbox) -> Outcome:
+        """Run a write in the sandbox, and return its outcome with all counts."""
+        sqlite, outcome = sandbox.sqlite, Outcome(is_complete=True)
+        self._set_rowid(sandbox, write)
+        total, rowid = sqlite.total_changes(), sqlite.last_insert_rowid()
+        if len(rows) == 1:
+            columns, outcome.rows = sandbox.execute(write, rows[0], self._client.must_stop)
+            outcome.columns, count = columns or None, sqlite.changes()
+        else:
+            count = sandbox.execute_many(write, rows, self._client.must_stop)
+        if write.is_dml:
+            outcome.rowcount, outcome.changes = count, sqlite.changes()
+            outcome.total_changes = sqlite.total_changes() - total
+            is_inserted = rowid != NO_ROWID and count and isinstance(write.tree, tree.Insert)
+            if is_inserted or sqlite.last_insert_rowid() != rowid:
+                outcome.lastrowid = sqlite.last_insert_rowid()
+        return outcome
+
+
+def _sets_value(statement: Statement) -> bool:
+    """Return whether this is a PRAGMA that writes into its database."""
+    return statement.kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.WRITE
+
+
+def _without_rows(create: Statement) -> Statement:
+    """Return a CREATE TABLE AS that makes the same columns, and does not run its query."""
+    root = create.tree
+    assert isinstance(root, tree.CreateTableAs)
+    return parse_once(
+        f"{create.text[: root.query.start]} SELECT * FROM ({create.text_of(root.query)}) LIMIT 0"
+    )

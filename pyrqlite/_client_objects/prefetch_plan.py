@@ -1,0 +1,232 @@
+"""The covers with all rows that a statement of the client can read, for one fetch.
+
+The scans are those of a transaction's sandbox. Here the server also follows their links, by subqueries. So the
+rows are of one moment, and the fetch is an ordinary read: it sees own writes, and a commit validates it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
+
+from pyrqlite._client_objects.name_resolution import TEMP, Placement
+from pyrqlite._client_objects.stable_column_names import add_value
+from pyrqlite._plan.binding.column_values import Operand, has_subquery
+from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry, compare_alike
+from pyrqlite._plan.conflicts.predicate import Cover, Layout, layouts_of
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.replaced_builtins import operations_in
+from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
+from pyrqlite._plan.sandboxing.supported_sql import check_alike
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.volatile_functions import DATE_FUNCTIONS
+from pyrqlite.types import Value
+
+_MOST_LISTED = 1000  # more values of a private table travel as one JSON text
+_MOST_VALUES = 200_000
+
+
+def query_covers(
+    statement: Statement,
+    values: list[Value],
+    schema: Schema,
+    placement: Placement,
+    *,
+    client_names: frozenset[str] | None,
+) -> dict[Cover, Layout]:
+    """Return the covers of a statement with numbered placeholders, and add their values to its own.
+
+    It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
+    none at all. Raises NeedsServer.
+    """
+
+    class QueryScans(_QueryScans):
+        names, given, places = client_names or frozenset(), values, placement
+
+    try:
+        scans = QueryScans(
+            statement.tree, statement.text, schema, layouts_of(schema).__getitem__
+        ).all
+    except RecursionError:
+        raise NeedsServer("its queries are nested too deeply") from None
+    scans = [scan for scan in scans if not isinstance(scan, _PrivateScan)]
+    if client_names is None:
+        scans = [Scan(scan.layout) for scan in scans]
+
+    def among(term: Sequence[Operand] | Link) -> str | None:
+        if not isinstance(term, Link):
+            return ",".join(add_value(values, each.value(values)) for each in term)
+        if isinstance(term.scan, _PrivateScan):
+            return term.scan.listed(term.column, placement, values)
+        return f"SELECT {quote_name(term.column)} FROM {cover(term.scan).source}"
+
+    @cache
+    def cover(scan: Scan) -> Cover:
+        if scan.condition:  # it has the terms too
+            return Cover(scan.layout.name, condition=scan.condition)
+        lists = {name: among(term) for name, term in scan.terms.items()}
+        conditions = [
+            f"{quote_name(name)} IN ({each})" for name, each in lists.items() if each is not None
+        ]
+        head = "WHERE " if conditions else ""
+        return Cover(scan.layout.name, condition=head + " AND ".join(conditions))
+
+    covers = {cover(scan): scan.layout for scan in scans}
+    return {
+        each: layout
+        for each, layout in covers.items()
+        if not each.condition or Cover(each.table) not in covers
+    }
+
+
+@dataclass(eq=False)
+class _PrivateScan(Scan):
+    """All rows of a private table. They are in the sandbox, and only lead to rows of the cluster."""
+
+    database: str = ""
+
+    def listed(self, column: str, placement: Placement, values: list[Value]) -> str | None:
+        """Return SQL for the values in a column, to go inside of IN; None if they are too many."""
+        found = placement.objects.distinct(
+            self.database, self.layout.name, column, _MOST_VALUES + 1
+        )
+        if len(found) <= _MOST_LISTED:
+            return ",".join(add_value(values, each) for each in found)
+        is_exact = all(
+            type(each) is int or (type(each) is str and each.isprintable()) for each in found
+        )
+        if len(found) > _MOST_VALUES or not is_exact:
+            return None
+        return f"SELECT value FROM temp.json_each({add_value(values, json.dumps(found))})"
+
+
+class _QueryScans(Scans):
+    """The scans of a statement that only the client can run, so that it need not run alike on the server."""
+
+    names: frozenset[str]
+    given: list[Value]
+    places: Placement
+
+    def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
+        """Add a write to a private table, as the SELECT that finds its rows."""
+        from_ = write.from_ if isinstance(write, tree.Update) else None
+        target = self._private_entry(write.target, (write.target.alias or write.target.name).folded)
+        scope = Scope([target, ScopeEntry("")] if from_ else [target])
+        if from_ is not None:
+            self._select(tree.Select(False, [], from_, None, [], None, []), None)
+        self._join([target])
+        for node in write.children():
+            if node is not from_:
+                self._visit(node, scope)
+
+    def _source(self, relation: Any, alias: tree.Name | None) -> ScopeEntry:
+        if isinstance(relation, tree.Table) and (
+            relation in self.places.private or relation in self.places.catalogs
+        ):
+            return self._private_entry(relation, (alias or relation.name).folded)
+        return super()._source(relation, alias)
+
+    def _private_entry(self, relation: tree.Table | tree.Target, alias: str) -> ScopeEntry:
+        name, database = relation.name.folded, self.places.private.get(relation)
+        if database == TEMP and (view := self.places.views.get(name)):
+            self.all += type(self)(view.definition, view.sql, self._schema, self._layout).all
+        elif (
+            database
+            and name not in self._common
+            and (table := self.places.objects.table(database, name))
+        ):
+            with suppress(NeedsServer):
+                return self._entry(alias, _PrivateScan(Layout(table), database=database))
+        return ScopeEntry(alias)
+
+    def _join(self, sources: Sequence[ScopeEntry]) -> None:
+        """Begin with the private tables: the client has their rows."""
+        private = [each for each in sources if isinstance(self._scan_of.get(each), _PrivateScan)]
+        self.all += map(self._scan_of.__getitem__, private)
+        super()._join([each for each in sources if each not in private])
+
+    def _in_private(
+        self, condition: tree.Expression, source: ScopeEntry, scope: Scope
+    ) -> str | None:
+        """Return a condition for the server that holds if `x IN (SELECT y FROM private ...)` does."""
+        match condition:
+            case tree.In(
+                operand,
+                False,
+                tree.Subquery(tree.Query(with_=None, select=tree.Select() as select)),
+            ) if isinstance(cell := scope.resolve(operand), Cell) and cell.entry is source:
+                match select:
+                    case tree.Select(
+                        columns=[tree.ResultColumn(value)],
+                        from_=tree.From([tree.Source(relation=tree.Table() as table, alias=alias)]),
+                    ) if (
+                        table in self.places.private and table.name.folded not in self.places.views
+                    ):
+                        inner = self._private_entry(table, (alias or table.name).folded)
+                        other, scan = Scope([inner]).resolve(value), self._scan_of.get(inner)
+                        if (
+                            isinstance(other, Cell)
+                            and isinstance(scan, _PrivateScan)
+                            and compare_alike(cell.table, cell.column, other.table, other.column)
+                        ):
+                            listed = scan.listed(other.column.name, self.places, self.given)
+                            return (
+                                None
+                                if listed is None
+                                else f"{quote_name(cell.column.name)} IN ({listed})"
+                            )
+        return None
+
+    def _check(self, node: tree.Node) -> None:
+        if isinstance(node, tree.Unknown):
+            raise NeedsServer("the driver cannot read its syntax")
+
+    def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
+        """Allow them: all rows come with those of the server."""
+
+    def _add_condition(
+        self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
+    ) -> None:
+        """Let the server apply those parts of WHERE that it understands."""
+        parts = [
+            f"({self._text[part.start : part.stop]})"
+            for part in tree.conjuncts(where)
+            if self._is_for_server(part, scope)
+        ]
+        parts += filter(
+            None, (self._in_private(part, source, scope) for part in tree.conjuncts(where))
+        )
+        if parts and (scan := self._scan_of.get(source)) is not None:
+            scan.condition = f"AS {quote_name(source.alias)} WHERE {' AND '.join(parts)}"
+
+    def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
+        try:
+            check_alike(condition)
+        except NeedsServer:
+            return False
+        constants = [each.value for each in condition.walk(tree.Literal)]
+        constants += (self.given[each.number - 1] for each in condition.walk(tree.Parameter))
+        operations = operations_in(condition)
+        uses_time_zone = not operations.isdisjoint(DATE_FUNCTIONS) and any(
+            isinstance(each, str) and each.lower() in ("localtime", "utc") for each in constants
+        )
+        return (
+            self.names.isdisjoint(operations)
+            and not uses_time_zone  # the server may have another one
+            and not has_subquery(condition)
+            and all(_is_of_table(each, scope) for each in condition.walk(tree.Reference))
+        )
+
+
+def _is_of_table(reference: tree.Reference, scope: Scope) -> bool:
+    """Return whether a name is a column or the rowid of the only table, and not the alias of a result."""
+    name, table = reference.name.folded, scope.sources[0].table
+    is_rowid = table is not None and table.is_rowid(name) and name not in scope.aliases
+    return is_rowid or scope.resolve(reference) is not None

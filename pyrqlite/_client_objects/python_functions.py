@@ -1,0 +1,149 @@
+"""The functions and collations that a program has written in Python, as apsw calls them.
+
+Values and errors are those of `sqlite3`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._sql.identifiers import fold
+from pyrqlite.errors import NotSupportedError, ProgrammingError
+from pyrqlite.types import Value
+
+if TYPE_CHECKING:
+    import apsw
+
+Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
+
+_MOST_ARGUMENTS = 127
+
+
+class Function(NamedTuple):
+    """What a program has registered under a name."""
+
+    kind: Literal["scalar", "aggregate", "window", "collation"]
+    callback: Callable[..., Any]
+    is_deterministic: bool = False
+
+
+class Functions:
+    """Those of one connection at one moment. A change makes another object, so that it can be a key of caches."""
+
+    def __init__(self, all: dict[tuple[str, int | None], Function] | None = None) -> None:
+        # By folded names, and the number of arguments: -1 for any, None for a collation.
+        self._all = all or {}
+        self.names = frozenset(name for name, _ in self._all)
+
+    def replace(self, name: str, count: int | None, function: Function) -> Functions:
+        """Return these functions with another one. If its callback is None, it is removed."""
+        if "\0" in name:
+            raise ValueError("embedded null character")
+        name.encode()  # raises for lone surrogates, as in `sqlite3`
+        if count is not None and not -1 <= count <= _MOST_ARGUMENTS:
+            error = statement_error if function.kind != "window" else ProgrammingError
+            raise error(f"a function has -1 to {_MOST_ARGUMENTS} arguments, not {count}")
+        if count is None and fold(name) == "binary":
+            raise NotSupportedError("BINARY is in nearly all statements: choose another name")
+        found = {**self._all, (fold(name), count): function}
+        return Functions({key: each for key, each in found.items() if each.callback is not None})
+
+    def find(self, name: str, count: int) -> Function | None:
+        """Return the function that a call with so many arguments means."""
+        return self._all.get((name, count)) or self._all.get((name, -1))
+
+    def define_in(self, sqlite: apsw.Connection, old: Functions) -> None:
+        """Register all of them in place of the `old` ones."""
+        for name, count in old._all.keys() - self._all.keys():
+            if count is None:
+                sqlite.create_collation(name, None)
+            else:
+                sqlite.create_scalar_function(name, None, count)
+        for (name, count), (kind, callback, is_deterministic) in self._all.items():
+            if count is None:
+                sqlite.create_collation(name, partial(_compare, callback))
+            elif kind == "scalar":
+                call = partial(_call, callback, "user-defined function raised exception")
+                sqlite.create_scalar_function(name, call, count, deterministic=is_deterministic)
+            elif kind == "aggregate":
+                sqlite.create_aggregate_function(name, partial(_Aggregate, callback), count)
+            else:
+                sqlite.create_window_function(name, partial(_Aggregate, callback), count)
+
+
+class _Aggregate:
+    """One group or window. As in `sqlite3`, the program's object is made for the first row."""
+
+    def __init__(self, make: Callable[[], Any]) -> None:
+        self._make, self._object = make, None
+
+    def step(self, *values: Value) -> None:
+        if self._object is None:
+            self._object = _guarded(
+                self._make, "user-defined aggregate's '__init__' method raised error"
+            )
+        self._run("step", *values)
+
+    def inverse(self, *values: Value) -> None:
+        self._run("inverse", *values)
+
+    def value(self) -> Value:
+        return self._result("value")
+
+    def final(self) -> Value:
+        return self._result("finalize")
+
+    def _run(self, method: str, *values: Value) -> None:
+        _guarded(
+            self._method(method),
+            f"user-defined aggregate's '{method}' method raised error",
+            *values,
+        )
+
+    def _result(self, method: str) -> Value:
+        if self._object is None:
+            return None
+        return _call(
+            self._method(method), f"user-defined aggregate's '{method}' method raised error"
+        )
+
+    def _method(self, name: str) -> Any:
+        return _guarded(
+            getattr, f"user-defined aggregate's '{name}' method not defined", self._object, name
+        )
+
+
+def _guarded(callback: Callable[..., Any], failure: str, *values: Any) -> Any:
+    try:
+        return callback(*values)
+    except MemoryError:
+        raise
+    except Exception as error:
+        is_too_large = isinstance(error, OverflowError)
+        raise statement_error("string or blob too big" if is_too_large else failure) from error
+
+
+def _call(callback: Callable[..., Any], failure: str, *values: Value) -> Value:
+    result: Value = _guarded(lambda: _as_value(callback(*values)), failure)
+    return result
+
+
+def _as_value(result: Any) -> Value:
+    if isinstance(result, int) and not -(2**63) <= result < 2**63:
+        raise OverflowError("Python int too large to convert to SQLite INTEGER")
+    if isinstance(result, str) and not result.isascii():
+        result.encode()  # raises for lone surrogates
+    if result is None or isinstance(result, (int, float, str)):
+        return result
+    view = memoryview(result)
+    if not view.contiguous:
+        raise BufferError("the buffer is not contiguous")
+    return view.tobytes()
+
+
+def _compare(callback: Callable[[str, str], Any], left: str, right: str) -> int:
+    order = callback(left, right)
+    return (order > 0) - (order < 0) if isinstance(order, int) else 0

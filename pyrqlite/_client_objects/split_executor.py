@@ -1,0 +1,96 @@
+"""Run a write as a query and a write of constants, in the program's transaction or in one of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pyrqlite._client_objects.routing import has_own_ddl, schema_if_allowed
+from pyrqlite._database.prepare import Rows
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
+from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
+from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.write_splitting import Split
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import written_table
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.statements.split_write import run_split
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import NotSupportedError, SerializationError
+
+
+def write_split(
+    session: EngineSession,
+    statement: Statement,
+    rows: Rows,
+    options: CallOptions,
+    run: Callable[[Statement, Rows], Flow[Outcome]],
+) -> Flow[Outcome]:
+    """Run an INSERT, REPLACE, UPDATE or DELETE once for each of the `rows`: for all of them, or for none.
+
+    `run` runs a statement in the transaction of the session, or at once if that has none. It gets each query, and
+    each write of constants. This records no counts: either `run` does, or the caller with the outcome.
+
+    Raises NeedsServer if the write cannot be split; then nothing is written.
+    """
+    if options.queue:
+        raise NotSupportedError(
+            "this write needs a query before it is sent, so it cannot be queued: leave out `queue`"
+        )
+    session.drop_refused()
+    split = yield from _split_of(session, statement)
+    was_open = session.transaction is not None and session.transaction.is_open
+    like_sqlite3 = session.mode.like_sqlite3
+
+    def attempt(transaction: Transaction) -> Flow[Outcome]:
+        transaction.check_usable()
+        if like_sqlite3:  # the query has to see what the last holder has written
+            yield from transaction.abort_on_conflict(transaction.lock.acquire(WHOLE_DATABASE))
+        used = yield from _split_of(session, statement)
+        outcome = yield from run_split(session, transaction, used, rows, run)
+        # The answers may have shown that the schema was old.
+        now = yield from _split_of(session, statement)
+        if now.key != used.key or now.allows_one_row > used.allows_one_row:
+            error = SerializationError(
+                "another client has changed the definition of this table: run the transaction again"
+            )
+            yield from transaction.abort(error)
+            raise error
+        return outcome
+
+    # `sqlite3` begins a transaction only if the statement begins with the verb.
+    transaction = session.for_statement(
+        writes=not (like_sqlite3 and begins_with_common_tables(statement))
+    )
+    if not rows:
+        return Outcome(rowcount=0)
+    if transaction is None and split.is_of_values:
+        return (yield from run_split(session, None, split, rows, run))
+    if transaction is None:
+        return (yield from in_own_transaction(session, attempt))
+    flow = attempt(transaction)
+    if like_sqlite3 and not was_open:
+        flow = as_first_statement(session, transaction, flow)
+    return (yield from flow)
+
+
+def _split_of(session: EngineSession, statement: Statement) -> Flow[Split]:
+    schema = yield from schema_if_allowed(session)
+    is_change = isinstance(statement.tree, tree.Update | tree.Delete)
+    if is_change and not (written_table(statement, schema) or has_own_ddl(session)):
+        session.database.expire_schema()  # another client may have made it
+        schema = yield from schema_if_allowed(session)
+    if RECURSION in session.state.settings:
+        schema = with_recursion(schema)
+    if schema is None:
+        raise NeedsServer("the user may not read the schema")
+    sandbox = session.client and session.client.sandbox
+    views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
+    if not statement.recurs:
+        return Split(statement, schema, views)
+    split: Split = schema.keep(Split, statement, schema, views)
+    return split

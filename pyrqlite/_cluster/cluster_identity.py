@@ -1,0 +1,132 @@
+"""Whether an address leads to the cluster that the process works with.
+
+rqlite has no id of a cluster. So the driver compares the status of the node at that address with those of nodes
+that it knows; if they are gone, with what they have said before.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+from pyrqlite._cluster.discovery import (
+    LEADER_READ,
+    SECONDS,
+    STATUS,
+    NodeStatus,
+    Probe,
+)
+from pyrqlite._transport.sans_io import Address, Flow, Request, Response, Send, SendAll, SendResult
+from pyrqlite.node import Node, node_from_url
+
+
+class Target(NamedTuple):
+    """A node at one address of its name. If the host is no name, `address` is None."""
+
+    node: Node
+    address: Address | None
+
+
+# The status of a node; for a user without the permission `status`, the `host:port` of its leader.
+Evidence = NodeStatus | str
+# The node refuses our password. It counts as one of another cluster: else we would go on writing to the old one.
+_REFUSED = ""
+
+
+class Verdict(enum.Enum):
+    """To which cluster a node belongs."""
+
+    SAME = enum.auto()
+    OTHER = enum.auto()
+    # It has our members, but not our state: it is catching up, or its cluster was made from the same template.
+    UNSURE = enum.auto()
+
+
+class Identity:
+    """What the nodes of one cluster have said of themselves."""
+
+    def __init__(self) -> None:
+        self._statuses: dict[str, NodeStatus] = {}
+        self._leaders: set[str] = set()
+
+    @property
+    def is_known(self) -> bool:
+        """Whether any node has said something."""
+        return bool(self._statuses or self._leaders)
+
+    def add(self, evidence: Evidence) -> None:
+        """Record what a node of this cluster has said."""
+        if isinstance(evidence, str):
+            self._leaders |= {evidence} - {_REFUSED}
+        elif evidence.members:
+            self._statuses[evidence.id] = evidence
+
+    def judge(
+        self, new: Evidence, witnesses: Collection[Evidence], known: Collection[Node]
+    ) -> Verdict:
+        """Return where a node belongs. `witnesses` is what `known` nodes have said at the same time."""
+        if isinstance(new, str):
+            is_ours = new in self._leaders or any(new == node.netloc for node in known)
+            return Verdict.SAME if is_ours else Verdict.OTHER
+        statuses = [each for each in witnesses if not isinstance(each, str) and each.members]
+        earlier = statuses or [*self._statuses.values()]
+        peers = [each for each in earlier if each.members.items() & new.members.items()]
+        # A node that has lost its data comes back with its id, so its directory counts only if it cannot have.
+        if not peers or any(
+            each.id == new.id and each.directory != new.directory
+            for each in peers
+            if statuses or len(each.members) == 1
+        ):
+            return Verdict.OTHER
+        if not statuses:
+            is_behind = any((new.term, new.applied) < (each.term, each.applied) for each in peers)
+            return Verdict.OTHER if new.is_leader and is_behind else Verdict.SAME
+        if any(new.is_same_cluster(each) for each in peers):
+            return Verdict.SAME
+        has_rival = any(each.is_leader and each.term == new.term for each in peers)
+        return Verdict.OTHER if new.is_leader and has_rival else Verdict.UNSURE
+
+
+def ask(targets: Collection[Target]) -> Flow[dict[Target, Evidence]]:
+    """Return what these nodes say of their cluster. Those that have none yet, or do not answer, are left out."""
+    found: dict[Target, Evidence] = {}
+    denied = []
+    for target, result in (yield from _send_to_all(targets, STATUS)).items():
+        probe = Probe()
+        probe.is_complete([result])
+        found.update((target, status) for status in probe.statuses.values() if status.members)
+        if probe.denied:
+            denied.append(target)
+    if denied:
+        for target, (_, outcome, _) in (yield from _send_to_all(denied, LEADER_READ)).items():
+            if not isinstance(outcome, Response):
+                continue
+            if outcome.status == 401:
+                found[target] = _REFUSED
+            elif leader := _leader_in(outcome):
+                found[target] = leader
+    return found
+
+
+def _leader_in(response: Response) -> str | None:
+    """Return the `host:port` that the leader advertises, from the response to LEADER_READ."""
+    header = {200: "x-rqlite-served-by", 301: "location"}.get(response.status, "")
+    text = response.headers.get(header, "") or ""
+    with suppress(ValueError):
+        return node_from_url(text if "://" in text else f"http://{text}").netloc
+    return None
+
+
+def _send_to_all(
+    targets: Collection[Target], request: Request
+) -> Flow[Mapping[Target, SendResult]]:
+    # Several targets have equal nodes. A copy for each tells their results apart.
+    sends = [
+        Send(Node(*node), request._replace(addresses=address and (address,), has_own_socket=True))
+        for node, address in targets
+    ]
+    by_copy = {id(send.node): target for send, target in zip(sends, targets, strict=True)}
+    results: list[SendResult] = yield SendAll(sends, SECONDS, lambda _: False)
+    return {by_copy[id(result.node)]: result for result in results}

@@ -1,0 +1,317 @@
+"""Follow the names of nodes to other addresses, and notice when they lead to another cluster.
+
+Requests go only to *pinned* addresses, never to what the resolver has just said. From time to time, and after a
+failure, the driver looks the names up again. It pins a new address once that has shown that it belongs to the same
+cluster. If the user's names lead to another one, the process *moves*: it forgets all that it knew, and the
+calls that are running send nothing more. So no call reaches two clusters.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from pyrqlite._cluster.cluster_identity import Evidence, Identity, Target, Verdict, ask
+from pyrqlite._cluster.discovery import MOST_ASKED, SingleFlight
+from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._logging import logger
+from pyrqlite._transport.dns import Lookup, has_name, look_up
+from pyrqlite._transport.sans_io import (
+    Address,
+    DeadlineExceeded,
+    Flow,
+    NotSent,
+    Response,
+    Send,
+    SendAll,
+    SendResult,
+    Sleep,
+    TransportError,
+)
+from pyrqlite.errors import OperationalError, SerializationError
+from pyrqlite.node import Node
+
+if TYPE_CHECKING:
+    from pyrqlite._cluster.cluster import Cluster
+
+T = TypeVar("T")
+Pins = dict[Node, tuple[Address, ...]]
+CHECK_SECONDS = 10.0
+_AFTER_FAILURE_SECONDS = 0.5
+# How long a call that has working addresses waits for the resolver: usually, and if it has not asked for long.
+_WAIT_SECONDS, _IDLE_WAIT_SECONDS = 0.25, 3.0
+_IDLE_SECONDS = 30.0
+# A node that has not caught up after so long belongs to a cluster from the same template.
+_UNSURE_SECONDS = 25.0
+_MOVED = (
+    "the name of the cluster has moved to another one since this transaction began. "
+    "Nothing was applied: run the transaction again"
+)
+
+
+class ClusterMovedError(SerializationError):
+    """A call or a transaction began on a cluster that the process has left."""
+
+    def __init__(self, message: str = _MOVED) -> None:
+        super().__init__(message)
+
+
+class Names:
+    """The pinned addresses of one cluster. After a move, `Cluster.names` is another object."""
+
+    _lock: Any
+
+    def __init__(self, cluster: Cluster, pins: Pins | None = None) -> None:
+        self._cluster = cluster
+        self._nodes = cluster.nodes
+        self.has_moved = False
+        self._pins: Pins = pins or {}
+        # Until a node has answered, any address is as good as another.
+        self._is_bound = pins is not None
+        self._identity = Identity()
+        self._lookups: dict[Node, Lookup] = {}
+        self._answers: Pins = {}
+        self._unsure_since: dict[Target, float] = {}
+        self._checked_at = self._due_at = -math.inf
+        self._in_child()
+        with_lock(self, Names._in_child)
+
+    def _in_child(self) -> None:
+        """Forget what other threads were doing."""
+        self._lookups.clear()
+        self._check: SingleFlight[None] = SingleFlight(CHECK_SECONDS)
+
+    def is_due(self) -> bool:
+        """Return whether it may be time for `check_if_due`."""
+        return time.monotonic() >= self._due_at
+
+    def check_if_due(self, deadline: float | None) -> Flow[None]:
+        """Look the names up again if it is time, and perhaps move, within half of the `deadline`."""
+        now = time.monotonic()
+        if now < self._due_at or not self._is_bound:
+            return
+        is_idle = now - self._checked_at > _IDLE_SECONDS
+        if self._check.is_running and not is_idle:
+            return
+        seconds = min(
+            _IDLE_WAIT_SECONDS if is_idle else _WAIT_SECONDS,
+            self._cluster.connect_timeout or math.inf,
+            (deadline or math.inf) / 4,
+        )
+        check = self._check.run(lambda: self._compare(seconds))
+        yield from check if deadline is None else with_deadline(check, deadline / 2)
+
+    def pinned(self, flow: Flow[T]) -> Flow[T]:
+        """Run `flow` with the pinned addresses. After a move, its requests and pauses raise ClusterMovedError."""
+        try:
+            step = next(flow)
+            while True:
+                try:
+                    answer = yield from (
+                        self._send(step) if isinstance(step, Send) else self._wait(step)
+                    )
+                except GeneratorExit:
+                    raise
+                except BaseException as error:
+                    step = flow.throw(error)
+                else:
+                    step = flow.send(answer)
+        except StopIteration as stop:
+            return stop.value  # type: ignore[no-any-return]
+        finally:
+            flow.close()
+
+    def _wait(self, step: Sleep | SendAll) -> Flow[Any]:
+        if isinstance(step, SendAll):
+            return (yield from self._send_all(step))
+        if self.has_moved:
+            raise ClusterMovedError
+        return (yield step)
+
+    def _send(self, step: Send) -> Flow[Response]:
+        node, watch = step.node, step.watch
+        if watch is None:
+            step = Send(node, step.request._replace())  # other flows may send the same request
+        else:
+            step.watch = lambda: self.pinned(watch())
+        seconds = self._cluster.connect_timeout or math.inf
+        failed: NotSent | None = None
+        tried = self._pins.get(node)
+        if tried or not has_name(node):
+            try:
+                return (yield from self._send_to(step, tried))
+            except NotSent as error:
+                if tried is None or isinstance(error, DeadlineExceeded):
+                    raise
+                failed, seconds = error, min(seconds, _IDLE_WAIT_SECONDS)
+        yield from self._find([node], seconds)
+        addresses = self._pins.get(node)
+        if self.has_moved or (addresses and addresses != tried):
+            return (yield from self._send_to(step, addresses))
+        raise failed or self._no_address(node)
+
+    def _send_to(self, step: Send, addresses: tuple[Address, ...] | None) -> Flow[Response]:
+        if self.has_moved:
+            raise ClusterMovedError
+        try:
+            step.request.addresses = addresses
+            response: Response = yield step
+        except TransportError:
+            self._check_soon()
+            raise
+        self._is_bound = True
+        if self.has_moved and step.request.kind.repeatable:
+            raise ClusterMovedError  # nothing of the old cluster may be learnt again
+        return response
+
+    def _send_all(self, step: SendAll) -> Flow[list[SendResult]]:
+        nodes = [send.node for send in step.sends]
+        missing = [node for node in nodes if has_name(node) and node not in self._pins]
+        if missing or time.monotonic() >= self._due_at:
+            is_needed = len(missing) == len(nodes)
+            seconds = (self._cluster.connect_timeout or math.inf) if is_needed else _WAIT_SECONDS
+            yield from self._find(missing, seconds)
+        if self.has_moved:
+            return []
+        sends = [
+            Send(each.node, each.request._replace(addresses=self._pins.get(each.node, ())))
+            if has_name(each.node)
+            else Send(each.node, each.request)
+            for each in step.sends
+        ]
+        results: list[SendResult] = yield step._replace(sends=sends)
+        answered = sum(isinstance(result.outcome, Response) for result in results)
+        self._is_bound |= answered > 0
+        if answered < len(results) or not results:
+            self._check_soon()
+        return [] if self.has_moved else results
+
+    def _check_soon(self) -> None:
+        self._due_at = min(self._due_at, self._checked_at + _AFTER_FAILURE_SECONDS)
+
+    def _no_address(self, node: Node) -> NotSent:
+        lookup = self._lookups.get(node)
+        if lookup is not None and not lookup.addresses:
+            return NotSent(lookup.error)
+        return NotSent(f"no node of this cluster answers at {node.host}")
+
+    def _find(self, nodes: list[Node], seconds: float) -> Flow[None]:
+        """Find addresses for nodes that have none that works."""
+        # `identify` asks an advertised name who it is before the driver trusts it.
+        first = [node for node in nodes if node not in self._pins and node not in self._nodes.seeds]
+        if self.has_moved:
+            return
+        if self._is_bound and (not nodes or first != nodes):
+            yield from self._check.run(lambda: self._compare(seconds))
+        free = first if self._is_bound else nodes
+        yield from self._resolve(free, seconds)
+        for node in free:
+            if node in self._answers and not (self._is_bound and node in self._pins):
+                self._pins[node] = self._answers[node]
+        if free and not self._identity.is_known:
+            yield from self._ask_witnesses([])
+
+    def _resolve(self, nodes: Iterable[Node], seconds: float) -> Flow[None]:
+        """Look up these names. A lookup that is older than `seconds` is not waited for: a later call takes it."""
+        nodes = list(nodes)
+        self._take_answers()
+        lookups = {node: look_up(node) for node in nodes}
+        self._lookups.update(lookups)
+        with suppress(OperationalError):  # the deadline
+            for node, lookup in lookups.items():
+                began = lookup.began if node in self._pins else time.monotonic()
+                left = min(began + seconds - time.monotonic(), 3600.0)
+                if left > 0 and not lookup.done.done():
+                    yield Sleep(left, lookup.done)
+                    seconds = 0.0 if not lookup.done.done() else seconds
+        self._take_answers()
+
+    def _take_answers(self) -> None:
+        for node, lookup in [*self._lookups.items()]:
+            if lookup.addresses:
+                self._answers[node] = lookup.addresses
+
+    def _compare(self, seconds: float) -> Flow[None]:
+        """Look up all names, and pin the new addresses of this cluster. Move if the seeds lead to another one."""
+        if self.has_moved:
+            return
+        nodes = self._nodes
+        for node in [*self._pins]:
+            if not nodes.is_trusted(node):
+                del self._pins[node]
+        names = [node for node in dict.fromkeys((*nodes.seeds, *self._pins)) if has_name(node)]
+        yield from self._resolve(names, seconds)
+        answers = {node: self._answers[node] for node in names if node in self._answers}
+        new = [
+            Target(node, address)
+            for node, addresses in answers.items()
+            for address in addresses
+            if address not in self._pins.get(node, ())
+        ][:MOST_ASKED]
+        verdicts: dict[Target, Verdict] = {}
+        ours: set[Node] = set()
+        if new or not self._identity.is_known:
+            verdicts, ours = yield from self._judge(new)
+        self._checked_at = time.monotonic()
+        self._due_at = self._checked_at + CHECK_SECONDS
+        self._repin(answers, verdicts, ours)
+
+    def _ask_witnesses(self, new: list[Target]) -> Flow[dict[Target, Evidence]]:
+        """Ask the known nodes and the `new` ones at once, and remember what the known ones say."""
+        known = [
+            Target(node, address)
+            for node in self._nodes.known
+            for address in (self._pins.get(node, ()) if has_name(node) else (None,))
+        ][:MOST_ASKED]
+        if not (known or new):
+            return {}
+        found = yield from ask([*known, *new])
+        for target in known:
+            if target in found:
+                self._identity.add(found[target])
+                self._is_bound = True
+        return found
+
+    def _judge(self, new: list[Target]) -> Flow[tuple[dict[Target, Verdict], set[Node]]]:
+        """Return where the `new` targets that answer belong, and the known nodes that answer."""
+        found = yield from self._ask_witnesses(new)
+        witnesses = {target: said for target, said in found.items() if target not in new}
+        verdicts = {
+            target: self._identity.judge(found[target], witnesses.values(), self._nodes.known)
+            for target in new
+            if target in found
+        }
+        now, before = time.monotonic(), self._unsure_since
+        self._unsure_since = {}
+        for target, verdict in verdicts.items():
+            if verdict is Verdict.SAME:
+                self._identity.add(found[target])
+            elif verdict is Verdict.UNSURE:
+                self._unsure_since[target] = before.get(target, now)
+                if now - self._unsure_since[target] > _UNSURE_SECONDS:
+                    verdicts[target] = Verdict.OTHER
+        return verdicts, {target.node for target in witnesses}
+
+    def _repin(self, answers: Pins, verdicts: Mapping[Target, Verdict], alive: set[Node]) -> None:
+        """Pin the addresses of this cluster. A name that has none of them keeps its old ones."""
+        elsewhere: Pins = {}
+        for node, addresses in answers.items():
+            judged = {each: verdicts.get(Target(node, each)) for each in addresses}
+            pinned = self._pins.get(node, ())
+            if same := [each for each in judged if each in pinned or judged[each] is Verdict.SAME]:
+                self._pins[node] = tuple(same)
+            elif other := [each for each in judged if judged[each] is Verdict.OTHER]:
+                elsewhere[node] = tuple(other)
+        # The user's names may move one after the other. The process goes with most of those that answer.
+        seeds = self._nodes.seeds
+        left = {node: addresses for node, addresses in elsewhere.items() if node in seeds}
+        stayed = [node for node in seeds if node in alive and node not in left]
+        if len(left) > len(stayed):
+            logger.warning(
+                "%s leads to another cluster now: the driver follows it", ", ".join(map(str, left))
+            )
+            self._cluster.move(self, left)

@@ -1,0 +1,565 @@
+"""Send a request to the right node, and again if that is safe."""
+
+from __future__ import annotations
+
+import time
+from logging import DEBUG
+from typing import TYPE_CHECKING
+
+from pyrqlite._cluster.discovery import Probe, find_leader, identify, update_nodes
+from pyrqlite._cluster.retry_decision import (
+    Action,
+    FailedAttempt,
+    Failure,
+    action_after,
+    classify_error,
+    classify_response,
+    request_error_text,
+)
+from pyrqlite._cluster.retry_policies import Retries
+from pyrqlite._cluster.watchdog import Watchdog
+from pyrqlite._logging import logger, record_request
+from pyrqlite._protocol.error_mapping import http_error, request_error
+from pyrqlite._protocol.spool import Spool
+from pyrqlite._transport.sans_io import (
+    DeadlineExceeded,
+    Flow,
+    HandshakeCut,
+    NodeSkipped,
+    NodeUnresponsive,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    TransportError,
+)
+from pyrqlite.errors import (
+    Attempt,
+    DatabaseError,
+    NoLeaderError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+    UnreachableError,
+)
+from pyrqlite.node import Node
+
+if TYPE_CHECKING:
+    from pyrqlite._cluster.cluster import Cluster
+    from pyrqlite._cluster.node_pool import NodePool
+
+_MOST_REDIRECTS = 10
+_SHORT = 500
+_END_OF_RESULTS = b"}]}"
+# If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
+_ELECTION_SECONDS = 4.0
+# For so long a read is sent again to a load balancer that swallows it.
+_SWALLOWED_SECONDS = 6.0
+# A watchdog needs at most so long. If it has waited longer, the request was slow before the fault.
+_NOTICE_SECONDS = 6.0
+# So many nodes of a cluster of seven may be cut off from its leader.
+_MOST_CUT_OFF = 3
+
+
+def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
+    """Send `request` until a node answers it with success, as often as that is safe.
+
+    Raises OutcomeUnknownError if a write may have been applied, OperationalError if nothing was.
+    No other flow may use `request` meanwhile: see `Send`.
+    """
+    nodes = cluster.nodes
+    kind = request.kind
+    record_request(request.body or b"")
+    if time.monotonic() >= cluster.next_update and cluster.is_update_due(kind):
+        yield from update_nodes(cluster)
+    failover: _Failover | None = None
+    if kind.led and (nodes.proxy is not None or nodes.lost_at is not None):
+        failover = _Failover(cluster, request)
+        node = yield from failover.first_node()
+    else:
+        node = nodes.choose(kind)
+    while True:
+        sent, is_forwarded, is_retry = request, False, False
+        if failover is not None:
+            is_retry = failover.stalled_at is not None
+            if failover.proxy is not None:
+                sent, is_forwarded = _forwarded(request), True
+        watchdog = Watchdog(cluster, node, kind, is_forwarded, is_retry)
+        password_version = cluster.credentials.version
+        try:
+            response: Response = yield Send(node, sent, watchdog.is_worth_waiting)
+        except TransportError as error:
+            failed = classify_error(error)
+        else:
+            if request.download is not None:
+                response = _with_body(response, request)
+            if kind.led:
+                watchdog.health.record_leader(response)
+            found = _failure_in(response, sent, nodes, is_forwarded)
+            if found is None:
+                return response
+            failed = found
+        failover = failover or _Failover(cluster, request)
+        if failover.has_new_password(failed, password_version):
+            continue
+        failover.record_duration(watchdog.sent_at, failed)
+        failover.record_stall(node, failed, watchdog)
+        node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
+
+
+def _failure_in(
+    response: Response, request: Request, nodes: NodePool, is_forwarded: bool
+) -> FailedAttempt | None:
+    """Return how a request has failed. If it has not, remember that its node is well."""
+    body = response.body
+    # The error of a complete call is a short answer without results, also with the status 200.
+    if response.status != 200 or (
+        not body.endswith(_END_OF_RESULTS) and len(body) <= _SHORT and b'"error"' in body
+    ):
+        failed = classify_response(response, request.kind, is_forwarded=is_forwarded)
+        if failed is not None:
+            return failed
+    nodes.mark_alive(response.node)
+    if nodes.leader is None and request.kind.led and request.wants_redirect:
+        nodes.set_leader(response.node)
+    if logger.isEnabledFor(DEBUG):
+        answer = (response.node, response.status, len(body))
+        logger.debug("%s %s on %s: %s, %d bytes", request.method, request.target, *answer)
+    return None
+
+
+def _with_body(response: Response, request: Request) -> Response:
+    """Return the response; if a spool has taken its body, with the outline of that."""
+    if isinstance(request.download, Spool) and response.status == 200:
+        return response._replace(body=request.download.outline())
+    return response
+
+
+def _forwarded(request: Request) -> Request:
+    """Return the request for a node that passes it on to the leader."""
+    if not request.wants_redirect or "queue" in request.parameters:
+        return request._replace(wants_redirect=False)  # here `timeout` has another meaning
+    # After its own time-out, 30 s by default, rqlite 10 sends a slow write to the leader a second time.
+    parameters = {"timeout": "24h", **request.parameters}
+    return request._replace(wants_redirect=False, parameters=parameters)
+
+
+class _Failover:
+    """Chooses the next node for a request that has failed, or whose leader is lost.
+
+    In each round every node is tried once at most. Before the next round the driver searches for the leader, or
+    waits as the `retry` policy says.
+    """
+
+    def __init__(self, cluster: Cluster, request: Request) -> None:
+        # Passes the request on to a leader that cannot be reached from here.
+        self.proxy: Node | None = None
+        # When the first attempt was sent that a watchdog has given up.
+        self.stalled_at: float | None = None
+        # When the fault began. The time to notice it is part of the wait for a leader.
+        self._began = time.monotonic()
+        self._cluster = cluster
+        self._nodes = cluster.nodes
+        self._request = request
+        self._kind = request.kind
+        self._attempts: list[Attempt] = []
+        self._broken: list[Node] = []  # once for each connection that failed
+        self._timed_out: list[Node] = []
+        self._stalls = 0
+        self._cuts = 0
+        self._redirects = 0
+        self._refusals = 0
+        self._response: Response | None = None  # the last one that did not end the call
+        self._probe: Probe | None = None  # the last search for the leader
+        # This round: who was asked, how many knew no leader, and whether it ended early since the leader was lost.
+        self._rounds = 0
+        self._leaderless = 0
+        self._tried: set[Node] = set()
+        self._is_searching = False
+        self._may_wait = False  # there may be a leader soon
+        self._policy: Retries | None = None
+
+    def first_node(self) -> Flow[Node]:
+        """Return the node to ask first if the leader is lost, or cannot be reached from here."""
+        proxy = self._nodes.proxy
+        if proxy is not None:
+            if self._nodes.is_proxy_expired():
+                probe = yield from find_leader(self._cluster)
+                if probe.leader is not None:
+                    self._nodes.end_proxy()
+                    return probe.leader
+                self._nodes.set_proxy(proxy.node, proxy.leader)
+                if proxy.leader is None:
+                    return proxy.node  # its redirect says which address to ask now
+            self.proxy = proxy.node
+            return proxy.node
+        return (yield from self.next_round())
+
+    def has_new_password(self, failed: FailedAttempt, version: int) -> bool:
+        """Return whether this was the first 401 of the request, and the password has changed since it was sent."""
+        if isinstance(failed.origin, TransportError) or failed.origin.status != 401:
+            return False
+        self._refusals += 1
+        return self._refusals == 1 and self._cluster.credentials.renew(version)
+
+    def record_duration(self, sent_at: float, failed: FailedAttempt) -> None:
+        """Count the time that a failed attempt has lost, but not the time in which a node may have worked on it."""
+        is_lost = isinstance(failed.origin, NodeUnresponsive) or failed.failure is Failure.NOT_SENT
+        worked = time.monotonic() - sent_at - (_NOTICE_SECONDS if is_lost else 0.0)
+        self._began = min(self._began, sent_at) + max(0.0, worked)
+
+    def record_stall(self, node: Node, failed: FailedAttempt, watchdog: Watchdog) -> None:
+        """Take note if the watchdog has given up this attempt."""
+        if not isinstance(failed.origin, NodeUnresponsive):
+            return
+        self._stalls += 1
+        if self.stalled_at is None:
+            self.stalled_at = watchdog.sent_at
+        if watchdog.is_address_down:
+            self._nodes.mark_failed(node, timed_out=True)
+
+    def next_node(self, node: Node, failed: FailedAttempt) -> Flow[Node | None]:
+        """Return the node to ask after `node` has failed, or None if this round is over.
+
+        Raises the error if the request must not be sent again.
+        """
+        failure, cause, origin = failed
+        logger.debug(
+            "%s %s to %s failed: %s", self._request.method, self._request.target, node, cause
+        )
+        self._tried.add(node)
+        self._attempts.append(attempt_at(node, cause))
+        if isinstance(origin, DeadlineExceeded):
+            raise self._error() from origin
+        action = action_after(failure, self._kind)
+        if isinstance(origin, TransportError):
+            self._record_broken(node, origin)
+            if action is not Action.ELSEWHERE:
+                raise self._with_attempts(unknown_outcome(node, cause)) from origin
+            return self._after_no_response(node, origin)
+        self._nodes.mark_alive(node)
+        if failure in (Failure.LEADERLESS, Failure.TRANSFER, Failure.DISTURBED):
+            self._nodes.unset_leader(node)
+            if self.proxy is not None:
+                self._nodes.end_proxy(is_leader_lost=True)
+        if action is Action.FOLLOW:
+            return (yield from self._follow(node, origin))
+        if action not in (Action.WAIT, Action.ELSEWHERE):
+            raise self._with_attempts(_final_error(self._request, origin, cause, action))
+        self._cluster.failed_at = time.perf_counter()
+        self._response = origin
+        self._may_wait |= action is Action.WAIT
+        if failure is Failure.GATEWAY and self._is_first_cut(node):
+            return node
+        if failure is Failure.LEADERLESS and self._has_other_nodes(node):
+            return self._forward_by(node)
+        return self._another()
+
+    def _has_other_nodes(self, node: Node) -> bool:
+        """Count an answer without a leader, and return whether to ask the same address again at once.
+
+        If it is the only one, and the search has just found a leader there, it is a load balancer's. With round
+        robin, each new search would end just before the same node.
+        """
+        has_leader = self._hears_leader(node) or (self._probe and self._probe.leader) == node
+        self._leaderless += 1
+        return has_leader and self._nodes.known == [node] and self._leaderless <= _MOST_CUT_OFF
+
+    def _after_no_response(self, node: Node, origin: TransportError) -> Node | None:
+        """Return the node for a request that got no response, and may be sent again."""
+        if len(self._timed_out) > 1:
+            # One node may hang. If two need too long, the request does: the next one would, too.
+            raise self._timeout_error() from origin
+        if isinstance(origin, NodeUnresponsive) and self._nodes.known == [node]:
+            return self._same_address(node, origin)
+        if another := self._another():
+            return another
+        is_broken = origin.sent and not origin.timed_out
+        if (is_broken or isinstance(origin, HandshakeCut)) and self._is_first_cut(node):
+            return node
+        # A connection that broke may have been an old one: the node gets a second chance.
+        is_old = is_broken and self._asked(node) == 1
+        return node if is_old and not self._is_searching else None
+
+    def _is_first_cut(self, node: Node) -> bool:
+        """Count an attempt that was ended on the way, and return whether to ask the same address again.
+
+        If it is the only one, it may be a load balancer's, which ends the connections of a node that it removes.
+        """
+        self._cuts += 1
+        return self._cuts == 1 and self._nodes.known == [node]
+
+    def _same_address(self, node: Node, error: NodeUnresponsive) -> Node:
+        """Return the only address for another attempt, if other nodes answer there."""
+        assert self.stalled_at is not None
+        is_late = self._stalls > 1 and time.monotonic() - self.stalled_at > _SWALLOWED_SECONDS
+        if is_late or self._nodes.has_timed_out(node):
+            raise self._error() from error
+        return node
+
+    def _asked(self, node: Node) -> int:
+        return sum(attempt.node == str(node) for attempt in self._attempts)
+
+    def _record_broken(self, node: Node, error: TransportError) -> None:
+        self._cluster.update_soon()
+        self._cluster.failed_at = time.perf_counter()
+        if isinstance(error, NodeUnresponsive) and self._nodes.known == [node]:
+            return  # there is no other way to find
+        if self.proxy is not None:
+            self._nodes.end_proxy()
+            self.proxy = None
+        if isinstance(error, (NodeUnresponsive, NodeSkipped)):
+            # The watchdog has already updated the pool.
+            if node == self._nodes.leader:
+                self._tried.discard(node)  # it leads by now
+            return
+        self._nodes.mark_failed(node, timed_out=error.timed_out)
+        self._broken.append(node)
+        if error.timed_out:
+            self._timed_out.append(node)
+
+    def _another(self) -> Node | None:
+        """Return a node that was not tried in this round."""
+        self._is_searching = self._has_to_search()
+        if self._is_searching:
+            return None
+        leader = self._nodes.leader
+        if leader is not None and self._kind.led and leader not in self._tried:
+            return leader  # another thread, or the watch, has found it meanwhile
+        return next(iter(self._nodes.others(self._tried)), None)
+
+    def _has_to_search(self) -> bool:
+        """Return whether to ask who leads before the request is sent again.
+
+        A follower whose leader has stopped would keep the request for a minute.
+        """
+        if not self._kind.led or self._nodes.lost_at is None:
+            return False
+        if self._probe is not None and not self._probe.statuses:
+            return False  # the nodes do not tell their status
+        return any(node not in self._tried for node in self._nodes.known)
+
+    def next_round(self) -> Flow[Node]:
+        """Wait until there is a node to ask, and return it."""
+        nodes = self._nodes
+        is_searching = self._is_searching or self._has_to_search()
+        while True:
+            if (self._rounds and self._may_wait) or (self._attempts and not is_searching):
+                yield from self._wait()
+            self._rounds += 1
+            self._tried.clear()
+            self._leaderless = 0
+            if not self._has_to_search():
+                break
+            # Behind a load balancer, a kept socket would lead to the same node each time.
+            is_repeated = self._probe is not None
+            self._probe = probe = yield from find_leader(self._cluster, has_own_sockets=is_repeated)
+            if probe.leader is not None:
+                if probe.leader in self._timed_out:
+                    raise self._timeout_error()  # it is well, and only this takes longer than it may
+                if self._broken.count(probe.leader) > 1 and not self._may_wait:
+                    raise self._error()  # it is well, but breaks each connection with this request
+                nodes.end_proxy()
+                self.proxy = None
+                return probe.leader
+            if probe.followers:
+                return probe.followers[0]
+            # At a load balancer, the search may only have met the node that is frozen.
+            if self._stalls and not probe.alive and len(nodes.known) > 1:
+                raise self._error()  # each of the others would take as long
+            if not probe.statuses:
+                break
+            self._may_wait = True
+        return self.proxy or nodes.choose(self._kind)
+
+    def _wait(self) -> Flow[None]:
+        error = self._error()
+        if not self._may_wait:
+            raise error
+        if self._policy is None:
+            self._policy = Retries(self._cluster.retry, self._began)
+        self._policy.failed(error)
+        yield from self._policy.next()
+
+    def _follow(self, node: Node, response: Response) -> Flow[Node | None]:
+        """Return the node that a redirect names; None if it is better to wait."""
+        self._redirects += 1
+        self._may_wait = True  # the leader may have failed just now
+        self._response = response
+        if self.proxy is not None:
+            return None  # it redirects though it was not asked to
+        if self._probe is not None and not self._probe.alive and self._nodes.known == [node]:
+            # At a load balancer it has met a frozen node; the next may learn more.
+            self._probe = None
+        limit = self._cluster.max_redirects
+        if limit is not None and self._redirects > limit:
+            if self._kind is not RequestKind.READ:
+                error = OperationalError(
+                    f"{node} redirected more than {limit} times: raise max_redirects"
+                )
+                raise self._with_attempts(error)
+            return self._forward_by(node)
+        location = response.headers.get("location", "") or ""
+        try:
+            leader = self._cluster.node_at(location)
+        except ValueError as problem:
+            text = (
+                f"{node} redirected to {location!r}, which cannot be followed: {problem}; "
+                "check the leader's -http-adv-addr"
+            )
+            raise self._with_attempts(OperationalError(text)) from problem
+        if leader is None:
+            return self._forward_by(node)
+        if leader == node and self._rounds:
+            # An address of several nodes, such as a load balancer's.
+            self._nodes.set_proxy(node, leader)
+            return self._forward_by(node)
+        if leader in self._tried or self._redirects % _MOST_REDIRECTS == 0:
+            self._nodes.unset_leader(leader)
+            return None  # the nodes only point to one another
+        is_trusted = self._nodes.is_trusted(leader)
+        is_silent = is_trusted and self._hears_leader(node) and self._nodes.has_timed_out(leader)
+        if not is_silent and not self._nodes.is_in_backoff(leader):
+            if not is_trusted:
+                return (yield from self._follow_unknown(node, leader))
+            self._nodes.end_proxy()
+            self._nodes.set_leader(leader)
+            return leader
+        if self._hears_leader(node) or self._nodes.seconds_failing(leader) > _ELECTION_SECONDS:
+            self._nodes.set_proxy(node, leader if is_trusted else None)
+            return self._forward_by(node)
+        return None
+
+    def _follow_unknown(self, node: Node, leader: Node) -> Flow[Node | None]:
+        """Return `leader` if it shows that it is in the cluster of `node`. If not, `node` forwards the request."""
+        cluster, nodes = self._cluster, self._nodes
+        nodes.unset_leader(node)
+        if cluster.discovery:
+            probe = yield from identify(
+                cluster, node, [leader], may_log_in=cluster.has_own_addresses
+            )
+            if leader in probe.statuses:
+                nodes.end_proxy()
+                nodes.set_leader(leader)
+                return leader
+            if leader not in probe.alive and nodes.proxy is None and not self._hears_leader(node):
+                # It may have failed just now. Then the outcome of a forwarded write would be unknown.
+                self._attempts.append(attempt_at(leader, probe.failed.get(leader, "no answer")))
+                if nodes.seconds_failing(leader) <= _ELECTION_SECONDS:
+                    nodes.end_proxy(is_leader_lost=True)
+                    return None
+        if self._probe is None and self._has_to_search():
+            return None  # the user may have named the leader by another address
+        logger.info(
+            "%s is not known to be a node of this cluster: %s forwards the requests", leader, node
+        )
+        if nodes.proxy is None:  # each call would double the time until the next try
+            nodes.set_proxy(node, None)
+        return self._forward_by(node)
+
+    def _hears_leader(self, node: Node) -> bool:
+        """Return whether `node` has heard from the leader since this driver lost it."""
+        return self._probe is not None and node in self._probe.followers
+
+    def _forward_by(self, node: Node) -> Node:
+        self.proxy = node
+        return node
+
+    def _error(self) -> DatabaseError:
+        """Return the error if no node took the request."""
+        causes, response = self._causes(), self._response
+        error: DatabaseError
+        if self._may_wait:
+            error = NoLeaderError(
+                f"the cluster has no leader that answers, nothing was applied: {causes}. There is one only "
+                "while more than half of the nodes run and reach each other: start those that are missing"
+            )
+            if response is not None:
+                error.http_status, error.body = response.status, _text(response)
+                error.node = str(response.node)
+        elif response is not None:
+            error = _response_error(self._request, response)
+        elif self._timed_out:
+            return self._timeout_error()
+        else:
+            error = UnreachableError(
+                f"no node could be reached, nothing was applied: {causes}. Check that rqlited runs there, and that "
+                "this is the address of its HTTP API: http or https, host, port"
+            )
+            error.node = self._attempts[-1].node
+        return self._with_attempts(error)
+
+    def _timeout_error(self) -> DatabaseError:
+        """Return the error if a node took the request, and did not answer in time."""
+        error = OperationalError(
+            f"no answer in time, nothing was applied: {self._causes()}. If the statement needs longer, "
+            "set a longer `timeout` (and a longer `deadline`, if there is one)"
+        )
+        error.node = str(self._timed_out[-1])
+        return self._with_attempts(error)
+
+    def _all_attempts(self) -> list[Attempt]:
+        """Return what has failed; if nothing was sent, what the search has found in place of a leader."""
+        if self._attempts or self._probe is None:
+            return self._attempts
+        statuses, failed = self._probe.statuses, self._probe.failed
+        return [
+            attempt_at(
+                node,
+                "says that it does not lead" if node in statuses else failed.get(node, "no answer"),
+            )
+            for node in self._nodes.known
+        ]
+
+    def _causes(self) -> str:
+        """Return the last failure of each node."""
+        causes = {attempt.node: attempt.cause for attempt in self._all_attempts()}
+        return "; ".join(f"{node}: {cause}" for node, cause in causes.items())
+
+    def _with_attempts(self, error: DatabaseError) -> DatabaseError:
+        error.attempts = tuple(self._all_attempts())
+        return error
+
+
+def _text(response: Response) -> str:
+    return response.body.decode(errors="replace")
+
+
+def _response_error(request: Request, response: Response) -> DatabaseError:
+    """Return the error for a response that reports a failure, if nothing was applied."""
+    if response.status == 200:
+        return request_error_at(response.node, request_error_text(response.body) or "")
+    return http_error(response.status, _text(response), str(response.node), request.path)
+
+
+def _final_error(request: Request, response: Response, cause: str, action: Action) -> DatabaseError:
+    """Return the error for a response that ends the call."""
+    error = _response_error(request, response)
+    is_known = isinstance(error, ProgrammingError) or not isinstance(error, OperationalError)
+    if action is Action.FAIL or is_known:
+        return error
+    unknown = unknown_outcome(response.node, cause)
+    unknown.http_status, unknown.body = response.status, _text(response)
+    return unknown
+
+
+def unknown_outcome(node: Node, cause: str) -> OutcomeUnknownError:
+    """Return the error for a write if its answer was lost, or does not say whether it was applied."""
+    error = OutcomeUnknownError(
+        f"the answer of {node} to a write was lost ({cause}): it may have been applied, or may still be; "
+        "it was not sent again. Look whether it took effect before you repeat it."
+    )
+    error.node, error.attempts = str(node), (attempt_at(node, cause),)
+    return error
+
+
+def request_error_at(node: Node, text: str) -> DatabaseError:
+    """Return the error for a 200 that reports that the complete call failed. Nothing was applied."""
+    error = request_error(text, str(node))
+    error.attempts = (attempt_at(node, f"200 {text}"),)
+    return error
+
+
+def attempt_at(node: Node, cause: str) -> Attempt:
+    """Return an attempt that has failed just now."""
+    return Attempt(str(node), cause, time.time())

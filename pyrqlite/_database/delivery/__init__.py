@@ -1,0 +1,1 @@
+"""Send a request of writes exactly once, or as a dry run."""

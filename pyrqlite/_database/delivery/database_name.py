@@ -1,0 +1,93 @@
+"""The name of the database. A cluster has one database, so two names must not look like two databases.
+
+The name is a row of the version table. Each write with a name stores it, or fails if another one is there. Both
+happen in the write's own entry of the log, so of two names only one wins.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from time import monotonic
+
+from pyrqlite._database.state.session import Session, send_query, send_statements
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._protocol.endpoints import QUERY
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._replica.replica_reads import schema_if_cut_off
+from pyrqlite._sql.minify import one_line
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._transport.sans_io import Flow, RequestKind
+from pyrqlite.errors import AccessDeniedError, ProgrammingError
+
+_PREFIX = f"{INTERNAL_PREFIX}name "
+_IS_NAME = f"name GLOB '{_PREFIX}*'"
+_FIND = f"SELECT substr(name, {len(_PREFIX) + 1}) FROM {VERSIONS} WHERE {_IS_NAME}"
+_RECORD = one_line(f"""
+    INSERT OR IGNORE INTO {VERSIONS}
+    VALUES (?1, coalesce((
+        -- A path without $ is an error, whose message has the path.
+        SELECT json_extract('{{}}', name) FROM {VERSIONS} WHERE {_IS_NAME} AND name != ?1
+    ), 0))
+""")
+_OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")
+FORGET = f"DELETE FROM {VERSIONS} WHERE {_IS_NAME}"
+# Reads and queued writes cannot assert the name. They trust it for so long.
+TRUSTED_SECONDS = 60.0
+_CUT_OFF_SECONDS = 1.0
+
+
+def _other_name(session: Session, recorded: str) -> ProgrammingError:
+    name = session.options.name
+    session.database.checked_names.pop(name, None)
+    return ProgrammingError(
+        f"the database of this cluster has the name {recorded!r}, not {name!r}: nothing was applied. A cluster "
+        f"has one database, so start another cluster for {name!r}. To use these data, give the name "
+        f"{recorded!r}, or no name"
+    )
+
+
+def record(session: Session) -> list[Item]:
+    """Return the statement that records the name of the connection, if it has one. It fails for another name."""
+    name = session.options.name
+    return [] if name is None else [[_RECORD, _PREFIX + name]]
+
+
+def raise_other_name(session: Session, results: Sequence[Result]) -> None:
+    """Raise ProgrammingError if one of these results is the failure of `record`."""
+    for result in results:
+        if found := _OTHER.search(result.error or ""):
+            raise _other_name(session, found[1])
+
+
+def needs_check(session: Session) -> bool:
+    """Return whether the connection has a name that this process has not compared recently."""
+    name = session.options.name
+    return name is not None and session.database.checked_names.get(name, 0.0) <= monotonic()
+
+
+def check(session: Session) -> Flow[None]:
+    """Raise ProgrammingError if the database has another name, so that a program does not read the wrong data."""
+    name, timeout = session.options.name, session.options.timeout
+    if (yield from schema_if_cut_off(session)) is not None:
+        # The replica answers, and each write asserts the name.
+        session.database.checked_names[name] = monotonic() + _CUT_OFF_SECONDS
+        return
+    try:
+        # Any node answers, so that reads at the level none need no leader.
+        endpoint = QUERY._replace(level="none")
+        answer = yield from send_statements(
+            session, endpoint, [_FIND], timeout, RequestKind.ANY_NODE
+        )
+        if _other_in(answer.results[0], name):  # this node may not have the last load yet
+            answer = yield from send_query(session, [_FIND])
+            if recorded := _other_in(answer.results[0], name):
+                raise _other_name(session, recorded)
+    except AccessDeniedError:
+        pass  # a user who may only write: each write asserts the name
+    session.database.checked_names[name] = monotonic() + TRUSTED_SECONDS
+
+
+def _other_in(result: Result, name: str | None) -> str | None:
+    rows = [] if result.error else result.values  # a new database has no version table
+    return next((row[0] for row in rows if row[0] != name), None)

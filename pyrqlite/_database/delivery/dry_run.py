@@ -1,0 +1,129 @@
+"""Dry runs: run statements on the leader for their results, and roll them back in the same request."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._database.delivery.exactly_once import lacks_version_table, retry_missing_table
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.state.session import Session, send_repeatable
+from pyrqlite._database.system_tables.version_table import CLOCK, TAKE_LOCK, time_in
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._plan.packing.packed_returning import PREAMBLE
+from pyrqlite._protocol import foreign_keys_off
+from pyrqlite._protocol.chained_transactions import RECURSION_OFF, RECURSION_ON, until_error
+from pyrqlite._protocol.endpoints import REQUEST, Endpoint
+from pyrqlite._protocol.messages import Answer, Item, Result, item
+from pyrqlite._sql.pragma import is_pragma
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import InternalError
+
+_ABORT = "pyrqlite:abort"
+# If a transaction changes more than SQLite's cache holds, the pages go to the WAL file, and stay there after the
+# rollback. rqlite makes no snapshot of such a file, so that the file and the Raft log grow. So up to 16,384 pages
+# (64 MB) stay in memory.
+_KEEP_IN_MEMORY = "PRAGMA cache_spill = 16384"
+
+
+class DryRun(NamedTuple):
+    """The clock of the version table, and the results up to the statement at which the dry run has ended."""
+
+    clock: Result  # of CLOCK, before the statements
+    results: Sequence[Result]
+
+    @property
+    def time(self) -> int:
+        """The time of the version table before the statements."""
+        return time_in(self.clock)
+
+
+def dry_run(
+    session: Session,
+    items: Sequence[Item],
+    *,
+    has_keys_off: bool = False,
+    has_recursion: bool = False,
+    ends_at_error: bool = True,
+) -> Flow[DryRun]:
+    """Run `items` on the leader, and roll them back.
+
+    If it `has_keys_off`, foreign keys are not enforced. If it `has_recursion`, triggers are recursive.
+    """
+    endpoint = REQUEST._replace(has_keys_off=has_keys_off, has_recursion=has_recursion)
+    return retry_missing_table(
+        session, VERSIONS, lambda: _dry_run(session, items, endpoint, ends_at_error)
+    )
+
+
+def _dry_run(
+    session: Session, items: Sequence[Item], endpoint: Endpoint, ends_at_error: bool
+) -> Flow[DryRun]:
+    # rqlite's own transactions end at an error, so they cannot undo a setting.
+    has_own_begin = endpoint.has_keys_off or endpoint.has_recursion or not ends_at_error
+    is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
+    request = SqlRequest()
+    request.add(TAKE_LOCK)
+    clock = request.add(CLOCK)
+    if not has_own_begin:
+        request.add(_KEEP_IN_MEMORY)
+    own = request.extend(map(_keep_from_rewriter, items) if is_parsed else items)
+    abort = request.add(item("SELECT json_extract('{}', ?)", [_ABORT]))  # it always fails
+    endpoint = endpoint._replace(is_parsed=is_parsed, is_transaction=not has_own_begin)
+    if has_own_begin:
+        results = yield from _send_with_own_begin(session, request.items, endpoint)
+        if ends_at_error:
+            results = until_error(results)
+    else:
+        results = (yield from send_repeatable(session, request.items, endpoint)).results
+    failed = results[-1].error if results else None
+    if failed is None or len(results) > abort + 1 or (results[abort:] and _ABORT not in failed):
+        raise InternalError(
+            "a dry run did not end as it must: it may have been applied. "
+            "Look whether the write took effect before you repeat it."
+        )
+    if len(results) <= own.start:
+        results[-1].check()
+    for result in filter(lacks_version_table, results):  # a write with RETURNING needs it too
+        result.check()
+    found = DryRun(results[clock].check(), results[own])
+    session.database.clock.record(found.time)
+    return found
+
+
+def _send_with_own_begin(
+    session: Session, items: Sequence[Item], endpoint: Endpoint
+) -> Flow[list[Result]]:
+    """Return the results of all statements, also of those after an error."""
+    if endpoint.has_keys_off:
+        sent = foreign_keys_off.dry_run_request(items)
+    else:
+        sent = [*foreign_keys_off.in_transaction(items), "ROLLBACK"]
+    if endpoint.has_recursion:
+        sent = [RECURSION_ON, *sent, RECURSION_OFF]
+    # The embedded server refuses the PRAGMA, which must not end the dry run.
+    _, *results = (yield from send_repeatable(session, [_KEEP_IN_MEMORY, *sent], endpoint)).results
+    if endpoint.has_recursion:
+        turned_on, *results, _ = results
+        turned_on.check()
+    if endpoint.has_keys_off:
+        return foreign_keys_off.dry_run_answer(Answer(results)).results
+    return results[1::2]
+
+
+def _keep_from_rewriter(statement: Item) -> Item:
+    """Return a statement in a form that rqlite runs as it is, although a RETURNING needs its parser.
+
+    Before 10.2.7, `norwrandom` turns the rewriter of this endpoint on, so a dry run could differ from its commit.
+    The rewriter gives up at an empty statement, which SQLite skips. It never changes a PRAGMA.
+    """
+    text = _text(statement)
+    if text.startswith(PREAMBLE) or is_pragma(text):
+        return statement
+    if isinstance(statement, str):
+        return f";{text}"
+    return type(statement)([f";{text}", *statement[1:]])  # it may be a SpooledItem
+
+
+def _text(statement: Item) -> str:
+    return statement if isinstance(statement, str) else statement[0]

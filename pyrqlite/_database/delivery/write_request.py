@@ -1,0 +1,242 @@
+"""The request of a write: alone, or as one member of a group (`_database/group_commit.py`).
+
+    alone, in rqlite's transaction          in a group, as a chain (`_protocol/chained_transactions.py`)
+    watermark, name; COMMIT; BEGIN          BEGIN; watermark, name, the checks of all, a token; COMMIT
+    key, definitions, statements, note      BEGIN; is the token there? key, statements, note; COMMIT
+                                            ... and so for each other member
+
+Each member has a transaction of its own, so no failure reaches another one, and no reader sees its note without its
+rows. What no member can change is checked once: definitions, the gate, the generation of keys. If that fails, no
+member runs, and each goes alone to get its own error.
+
+If no other write is under way, a write does not even enter a lane. So two writers never wait for each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from pyrqlite._database.delivery import database_name
+from pyrqlite._database.state.session import Session, send_statements
+from pyrqlite._database.system_tables import capture_triggers, lock_tickets, version_table
+from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
+from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._plan.effects.change_counters import set_rowid
+from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, Chain, chain_of
+from pyrqlite._protocol.endpoints import EXECUTE, Endpoint
+from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
+
+_WRITE = RequestKind.WRITE
+# A server or a proxy has refused the body. That may be the fault of one member, or of the size of all.
+_REFUSED_BODY = (400, 413)
+
+
+def may_join(schema: Schema | None, writes: frozenset[Region]) -> bool:
+    """Return whether INSERT, UPDATE and DELETE statements with this write set may be a member of a group."""
+    return schema is not None and writes.isdisjoint(schema.keep(_written_alone, schema))
+
+
+def _written_alone(schema: Schema) -> frozenset[Region]:
+    """Return the regions of DDL, of unknown tables, and of those whose counts a savepoint may change."""
+    virtual = [name for name, table in schema.tables.items() if table.kind == "virtual"]
+    return frozenset({EVERYTHING, SCHEMA, *map(Region.whole_table, virtual)})
+
+
+class WriteForm:
+    """The statements of the driver around a write that do not depend on its values. A plan keeps its form.
+
+    The write fails unless the definitions are the `expected` ones.
+
+    `begins_with_write` says that the first statement is an INSERT, UPDATE or DELETE, which takes SQLite's write
+    lock. If not, a statement of the driver takes it first.
+
+    `makes_rowid` says that a single statement makes a rowid. If it `resets_rowid`, results have NO_ROWID until a
+    statement inserts a row. If it `joins`, it may go in one request with other writes: see `may_join`.
+
+    The text of `row_query` is stored with the idempotency key. It takes the place of a lost row of RETURNING.
+    """
+
+    __slots__ = ("check", "closing", "joins", "makes_rowid", "opening", "row_query")
+
+    def __init__(
+        self,
+        schema: Schema | None,
+        expected: Fingerprint | None = None,
+        *,
+        begins_with_write: bool = True,
+        makes_rowid: bool = False,
+        resets_rowid: bool = False,
+        joins: bool = False,
+        row_query: Item | None = None,
+    ) -> None:
+        self.makes_rowid, self.joins, self.row_query = makes_rowid, joins, row_query
+        self.check: list[Item] = [] if expected is None else [version_table.assert_schema(expected)]
+        # These have no values.
+        self.opening: list[Item] = [] if begins_with_write else [version_table.TAKE_LOCK]
+        self.closing: list[Item] = []
+        if schema is not None and schema.tracked:
+            self.opening.append(capture_triggers.BEGIN)
+            self.closing.append(capture_triggers.END)
+        if resets_rowid:
+            self.opening += set_rowid()
+
+
+@dataclass(slots=True, eq=False)
+class WriteRequest:
+    """The statements of a write between those of the driver. `send_write` explains the fields."""
+
+    session: Session
+    items: Sequence[Item]
+    endpoint: Endpoint
+    timeout: float | None
+    notes: Sequence[Item]
+    form: WriteForm
+    turn: int | None
+    key: IdempotencyKey | None
+    # `send` sets the others. Where `items` are among the results of `results_in`.
+    start: int = 0
+    kind: Hashable = None
+    _head: Sequence[Any] = ()
+    _closing: Sequence[Item] = ()
+    _chain: Chain | None = None
+
+    def send(self) -> Flow[Answer]:
+        """Send it once. The answer is for `results_in`."""
+        session, endpoint, form, key = self.session, self.endpoint, self.form, self.key
+        self._head = head = _head_of(session, endpoint, self.turn)
+        sent, closing, share = [*head], form.closing, None
+        if key is not None:
+            sent.append(key.use())
+            if len(self.items) == 1:
+                closing = [key.store_counts(form.makes_rowid, form.row_query), *closing]
+        if self.turn is not None:
+            # An error of `tickets.leave` is shown as that of the first statement, so that must be the driver's.
+            sent.append(version_table.TAKE_LOCK)
+            closing = [*closing, lock_tickets.release([self.turn])]
+        elif len(session.database.writes) > 1 and self._may_join():
+            self.kind, share = (session.database.clock, session.options.name), lambda _: self
+        sent += form.opening
+        sent += form.check
+        self.start, self._closing = len(sent) - len(head), closing
+        sent += self.items
+        sent += closing
+        sent += self.notes
+        self._chain = chain = chain_of(endpoint)
+        if chain is not None:
+            endpoint, sent = EXECUTE, chain.items([sent])
+        return send_statements(session, endpoint, sent, self.timeout, _WRITE, share)
+
+    def _may_join(self) -> bool:
+        # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
+        endpoint = self.endpoint
+        return self.form.joins and not (
+            endpoint.is_rewritten or endpoint.has_recursion or self.session.options.is_embedded
+        )
+
+    def results_in(self, answer: Answer) -> list[Result]:
+        """Return the results from that of the key to the first error. If an earlier one has failed, only that."""
+        results, head = answer.results, self._head
+        if self._chain is not None:
+            results = self._chain.results(results)
+        if len(results) <= len(head):
+            database_name.raise_other_name(self.session, results)
+            return results[-1:]
+        if head:
+            self.session.database.clock.watermark = head[0][1]
+        return results[len(head) :]
+
+    def merge(self, parts: Sequence[WriteRequest], request: Request) -> tuple[Request, Split]:
+        """Return the request for a group of writes, and how to split its response."""
+        watermark, times = version_table.times_of_group(self.session.database.clock, len(parts))
+        leave_token, assert_token = version_table.group_token()
+        checks: list[Item | None] = []
+        members = [
+            each._as_member(assert_token, now, checks)
+            for each, now in zip(parts, times, strict=True)
+        ]
+        distinct = {tuple(each): each for each in checks if each is not None}.values()
+        head = [watermark, *database_name.record(self.session), *distinct, leave_token]
+        chain = KEYS_OFF if self.endpoint.has_keys_off else PLAIN
+        parameters = {**request.parameters, "transaction": False}
+        merged = request._replace(body=dumps(chain.items([head, *members])), parameters=parameters)
+        return merged, partial(_split, chain, parts, times, [len(head), *map(len, members)])
+
+    def _as_member(self, assert_token: str, now: int, checks: list[Item | None]) -> list[Item]:
+        """Return its items in a group, and add what the group has to check for it."""
+        opening: list[Any] = [assert_token, *self.form.opening]
+        if self.key is not None:
+            key_check, use = self.key.use_in_group()
+            opening.insert(1, use)
+            checks.append(key_check)
+        note_check, note = version_table.note_in_group(self.notes[0], now)
+        checks += (*self.form.check, note_check)
+        # The server spends time on each item. In a joined text only one statement may have values.
+        note[0] = "; ".join([*self._closing, note[0]])  # type: ignore[list-item]
+        later = [[each[0], now] for each in self.notes[1:]]
+        return ["; ".join(opening), *self.items, note, *later]
+
+    def answer_of(self, results: list[dict[str, Any]], now: int) -> dict[str, Any] | None:
+        """Return the answer that it would have got alone, from its results in a group; None if it was not run."""
+        opening, *own, commit = results
+        if "error" in opening:
+            return None
+        count = len(self.items)
+        own = (
+            [{}] * (len(self._head) + self.start)
+            + own[:count]
+            + [{}] * len(self._closing)
+            + own[count:]
+        )
+        if "error" not in commit:
+            for note in self.notes:  # later reads have to see the time that it has got
+                assert isinstance(note, list)
+                note[1] = now
+        if self.endpoint.has_keys_off:
+            return {"results": KEYS_OFF.around([*own, commit])}
+        if "error" not in commit:
+            return {"results": own}
+        for count, result in enumerate(own, 1):
+            if "error" in result:
+                return {"results": own[:count]}
+        return {"results": [], "error": commit["error"]}  # a deferred foreign key
+
+
+def _head_of(session: Session, endpoint: Endpoint, turn: int | None) -> list[Item]:
+    """Return what a lone write begins with: first of all, the look for a restore."""
+    watermark = version_table.raise_watermark(session.database.clock)
+    if endpoint.is_queued:
+        return [watermark]
+    if session.options.name is None and turn is None:  # each item costs both sides some time
+        return [[f"{watermark[0]}; {version_table.KEEP_SO_FAR}", watermark[1], watermark[2]]]
+    kept = () if turn is None else lock_tickets.leave(turn)
+    # These stay even if the write fails, which it may do on some nodes only.
+    return [watermark, *database_name.record(session), *kept, version_table.KEEP_SO_FAR]
+
+
+def _split(
+    chain: Chain,
+    parts: Sequence[WriteRequest],
+    times: Sequence[int],
+    counts: Sequence[int],
+    response: Response,
+) -> Sequence[Response | None]:
+    """Return the response of each member. What is not a complete answer to the chain holds for all."""
+    if response.status != 200:
+        return [None if response.status in _REFUSED_BODY else response] * len(parts)
+    answer = loads(response.body)
+    if answer.get("error") is not None:
+        return [response] * len(parts)
+    transactions = chain.split(answer["results"], counts)
+    if transactions is None:
+        raise ValueError("the server has not given one result for each statement")
+    shares = map(WriteRequest.answer_of, parts, transactions[1:], times)
+    return [
+        None if each is None else Response(200, response.headers, dumps(each), response.node)
+        for each in shares
+    ]

@@ -1,0 +1,365 @@
+"""Groups: requests that arrive while one of their kind is under way go together in the next one.
+
+A request that may be shared has a `Part`, which knows how to merge and split. A runner passes it to this module in
+place of its transport, and gets a response or a TransportError as if the request had gone alone. So each member has
+its own failover, retries, deadline and events: no flow knows that it was in a group.
+
+Requests of one kind to one node form a *lane*, and whoever has the lane's turn sends:
+
+    who waits when the turn is free  what happens
+    nobody                           the next request is sent at once, by its own thread or task
+    one request                      the same
+    several                          a *carrier* sends them as one request, and then those that wait by then
+
+A carrier is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
+In an event loop, a read waits for no request: a carrier takes all that have come in the same round of the loop.
+A slow request loses the turn after PATIENCE. Threads share their lanes, and each event loop has its own
+(`aio/_group_commit.py`): a blocking call must never wait for a loop that it may have stopped.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Hashable, Sequence
+from functools import partial
+from math import inf
+from time import monotonic
+from typing import Any, NoReturn
+
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._transport import reason
+from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, Response, Split
+from pyrqlite.node import Node
+
+# For so many seconds a request keeps the turn. After that, the next group goes while it is still under way.
+PATIENCE = 0.1
+# A request with less time than this cannot afford to wait.
+_SHORTEST_TIMEOUT = 1.0
+MOST_MEMBERS = 32
+# A larger request goes alone, and nobody waits for it.
+_LARGEST_MEMBER = 1 << 15
+_MOST_BYTES = 1 << 17
+
+
+class Member:
+    """A request in a lane. Its thread or task sleeps until `wake` is called, or for `Lanes.seconds_to_wait`."""
+
+    # Sends a request to the node; an event loop awaits the result.
+    send: Callable[[Node, Request], Any]
+    wake: Callable[[], object] = bool
+    # A carrier has taken it, so it may reach the node.
+    is_taken = False
+    # Its wait is over. Without an outcome it has to send its request itself.
+    is_done = False
+    outcome: Response | Exception | None = None
+    # When it gives up the wait for its group, by monotonic(), if that is before the carrier does.
+    end = inf
+
+    def __init__(self, node: Node, request: Request, send: Callable[[Node, Request], Any]) -> None:
+        assert request.part is not None
+        self.node, self.request, self.send = node, request, send
+        self.lane = (request.part.kind, node, request.target, request.addresses)
+
+    def finish(self, outcome: Response | Exception | None) -> None:
+        """End its wait, unless that is over."""
+        if not self.is_done:
+            self.outcome, self.is_done = outcome, True
+            self.wake()
+
+    def alone(self) -> Request:
+        """Return its request with the time that is left."""
+        request = self.request
+        if request.until is None or request.timeout is None:
+            return request
+        left = max(request.until - monotonic(), 0.001)
+        return request._replace(timeout=min(request.timeout, left))
+
+
+def may_wait(request: Request) -> bool:
+    """Return whether a request with a part is fit for a lane."""
+    return (
+        (request.timeout is None or request.timeout >= _SHORTEST_TIMEOUT)
+        and len(request.body or b"") <= _LARGEST_MEMBER
+        and request.is_cancelled is None
+    )
+
+
+class Alike:
+    """The part of a request that does for all of its kind what each of them would do."""
+
+    def __init__(self, *kind: Hashable) -> None:
+        self.kind: Hashable = kind
+
+    def merge(self, parts: Sequence[Alike], request: Request) -> tuple[Request, Split]:
+        """Return the request of the first, whose response all get."""
+        return request, lambda response: [response] * len(parts)
+
+
+class Group:
+    """The members that a carrier sends as one request."""
+
+    _split: Split | None = None
+
+    def __init__(self, members: Sequence[Member]) -> None:
+        self.members = members
+        self.node, self.send = members[0].node, members[0].send
+        timeouts = [each.request.timeout or inf for each in members]
+        untils = [each.request.until or inf for each in members]
+        self._timeout, self._until, now = max(timeouts), max(untils), monotonic()
+        for member, timeout, until in zip(members, timeouts, untils, strict=True):
+            member.is_taken = True
+            if timeout < self._timeout or until < inf:
+                member.end = min(now + timeout, until)
+
+    def request(self, watch: Callable[[], Any]) -> Request:
+        """Return the request for all members. It lasts as long as that of the most patient one."""
+        request = self.members[0].request
+        if len(self.members) > 1:
+            parts: list[Any] = [each.request.part for each in self.members]
+            request, self._split = parts[0].merge(parts, request)
+        return request._replace(
+            timeout=None if self._timeout == inf else self._timeout,
+            until=None if self._until == inf else self._until,
+            watch=watch,
+        )
+
+    def watcher(self) -> Member | None:
+        """Return the member whose `watch` decides for all; None if all have left."""
+        waiting = [each for each in self.members if not each.is_done]
+        return max(waiting, key=lambda each: each.end, default=None)
+
+    def answer(self, response: Response) -> None:
+        """Give each member its share of the response."""
+        try:
+            shares = [response] if self._split is None else self._split(response)
+        except (ValueError, TypeError, LookupError, AttributeError) as error:
+            raise AnswerLost(f"the answer to a group is not rqlite's: {error}") from error
+        for member, share in zip(self.members, shares, strict=True):
+            member.finish(share)
+
+    def fail(self, error: BaseException) -> None:
+        """Give each member that still waits its own copy of the error that has ended the request."""
+        if not isinstance(error, Exception):  # only the carrier was cancelled
+            kind = NotSent if isinstance(error.__cause__, NotSent) else AnswerLost
+            error = kind(f"the request of a group has ended: {reason(error)}")
+        for member in self.members:
+            copy = type(error).__new__(type(error), *error.args)
+            vars(copy).update(vars(error))
+            copy.__cause__ = error.__cause__
+            member.finish(copy)
+
+
+class _Lane:
+    """Who has the turn, since when, and who waits."""
+
+    __slots__ = ("is_exclusive", "since", "turn", "waiting")
+
+    def __init__(self, turn: object, *, is_exclusive: bool = True) -> None:
+        self.turn, self.since = turn, monotonic()
+        # A group keeps the turn while it is under way.
+        self.is_exclusive = is_exclusive
+        self.waiting: list[Member] = []
+
+    def is_slow(self) -> bool:
+        """Return whether the request that has the turn has to give it up."""
+        return monotonic() >= self.since + PATIENCE
+
+
+# Returns the next group of a carrier, or None if it has to end.
+NextGroup = Callable[[], Group | None]
+
+
+class Lanes:
+    """The lanes that are in use. `start` starts a carrier, and returns whether that was possible. Thread safe."""
+
+    _lock: Any
+
+    def __init__(self, start: Callable[[NextGroup], bool]) -> None:
+        self._start = start
+        self._lanes: dict[Hashable, _Lane] = {}
+        with_lock(self, lambda lanes: lanes._lanes.clear())
+
+    def join(self, member: Member) -> bool:
+        """Return True if the member has the turn; else it waits. `leave` has to follow in any case."""
+        with self._lock:
+            lane = self._lanes.get(member.lane)
+            if lane is None:
+                self._lanes[member.lane] = _Lane(member)
+                return True
+            lane.waiting.append(member)
+            return False
+
+    def collect(self, member: Member) -> None:
+        """Have a carrier take the member as soon as it starts, whatever is under way. `leave` has to follow."""
+        with self._lock:
+            lane = self._lanes.get(member.lane)
+            if lane is None:
+                lane = _Lane(object(), is_exclusive=False)
+                if not self._start(partial(self._next_group, member.lane, lane.turn)):
+                    member.is_done = True
+                    return
+                self._lanes[member.lane] = lane
+            lane.waiting.append(member)
+
+    def seconds_to_wait(self, member: Member) -> float | None:
+        """Return for how long a member may sleep; None if its wait is over. A slow request loses the turn here."""
+        carrier = None
+        with self._lock:
+            now = monotonic()
+            if member.is_done:
+                return None
+            if member.is_taken:
+                if now >= member.end:
+                    late = reason(TimeoutError(), "answer", member.request.timeout)
+                    member.outcome, member.is_done = AnswerLost(late, timed_out=True), True
+                seconds = member.end - now
+            elif (lane := self._lanes.get(member.lane)) is None:
+                member.is_done = True  # a signal handler has forked
+                return None
+            else:
+                if lane.is_slow():
+                    carrier = self._pass_turn(member.lane, lane)
+                seconds = max(lane.since + PATIENCE - now, PATIENCE / 10)
+        self._start_carrier(carrier)
+        return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
+
+    def leave(self, member: Member) -> None:
+        """Take a member out of its lane, and pass the turn on if it has that."""
+        if member.is_taken and member.is_done:
+            return
+        with self._lock:
+            member.is_done = True
+            lane = self._lanes.get(member.lane)
+            if lane is None or member.is_taken:
+                return
+            if member in lane.waiting:
+                lane.waiting.remove(member)
+            carrier = self._pass_turn(member.lane, lane) if lane.turn is member else None
+        self._start_carrier(carrier)
+
+    def _pass_turn(self, key: Hashable, lane: _Lane) -> NextGroup | None:
+        """Give the turn to those who wait. Return what `_start_carrier` has to get."""
+        if not lane.waiting:
+            del self._lanes[key]
+            return None
+        lane.turn, lane.since = object(), monotonic()
+        if lane.is_exclusive and len(lane.waiting) == 1:
+            lane.turn = member = lane.waiting.pop()
+            member.finish(None)
+            return None
+        return partial(self._next_group, key, lane.turn)
+
+    def _start_carrier(self, next_group: NextGroup | None) -> None:
+        # Not under the lock: the start waits for the new thread, in which a finalizer may send a request first.
+        if next_group is not None and not self._start(next_group):
+            dismiss(next_group)
+
+    def _next_group(self, key: Hashable, turn: object) -> Group | None:
+        with self._lock:
+            lane = self._lanes.get(key)
+            if lane is None or lane.turn is not turn:
+                return None
+            if not lane.waiting:
+                del self._lanes[key]
+                return None
+            count = size = 0
+            for member in lane.waiting[:MOST_MEMBERS]:
+                size += len(member.request.body or b"")
+                count += size <= _MOST_BYTES
+            group = Group(lane.waiting[:count])
+            del lane.waiting[:count]
+            lane.since = monotonic()
+            # A full group need not wait for the one before.
+            is_passed = lane.waiting or not lane.is_exclusive
+            carrier = self._pass_turn(key, lane) if is_passed else None
+        self._start_carrier(carrier)
+        return group
+
+
+def dismiss(next_group: NextGroup) -> None:
+    """Let the members of a carrier that does not run send their requests themselves."""
+    while group := next_group():
+        for member in group.members:
+            member.finish(None)
+
+
+# Threads
+
+
+class _Thread(threading.local):
+    # A signal handler or a finalizer may send a request meanwhile. It must not wait for what it has interrupted.
+    is_in_lane = False
+
+
+_thread = _Thread()
+
+
+def send_in_group(
+    node: Node, request: Request, send: Callable[[Node, Request], Response]
+) -> Response:
+    """Do what `send` does, perhaps in one request with other threads."""
+    if _thread.is_in_lane or not may_wait(request) or sys.is_finalizing():
+        return send(node, request)
+    member = Member(node, request, send)
+    try:
+        _thread.is_in_lane = True
+        if _lanes.join(member):
+            return send(node, request)
+        try:
+            bell = threading.Lock()
+            bell.acquire()
+            member.wake = bell.release
+            while (seconds := _lanes.seconds_to_wait(member)) is not None:
+                if bell.acquire(timeout=seconds):
+                    break
+        except BaseException as error:
+            raise_interruption(_lanes, member, error)
+        outcome = member.outcome
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome or send(node, member.alone())
+    finally:
+        try:
+            _lanes.leave(member)
+        finally:
+            _thread.is_in_lane = False
+
+
+def raise_interruption(lanes: Lanes, member: Member, error: BaseException) -> NoReturn:
+    """Raise the error that has ended the wait of a member; from NotSent if its request will never be sent."""
+    lanes.leave(member)
+    if member.is_taken:
+        raise error
+    raise error from NotSent("it was interrupted before it was sent")
+
+
+def _start_thread(next_group: NextGroup) -> bool:
+    try:
+        threading.Thread(
+            target=_carry, args=[next_group], name="pyrqlite groups", daemon=True
+        ).start()
+    except RuntimeError:  # Python is exiting, or there are too many threads
+        return False
+    return True
+
+
+def _carry(next_group: NextGroup) -> None:
+    _thread.is_in_lane = True
+    while group := next_group():
+        try:
+            group.answer(group.send(group.node, group.request(partial(_watch, group))))
+        except Exception as error:
+            group.fail(error)
+
+
+def _watch(group: Group) -> bool:
+    member = group.watcher()
+    if member is None or member.request.watch is None:
+        return member is not None
+    return (
+        bool(member.request.watch()) or member.is_done
+    )  # its deadline may have cut the watch short
+
+
+_lanes = Lanes(_start_thread)

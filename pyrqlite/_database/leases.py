@@ -1,0 +1,373 @@
+"""Locks: wait for one, and release it. `_database/system_tables/lock_tickets.py` has the queue on the server, `_database/state/lock_queue.py` that of a process.
+
+A lock that the program has asked for is kept as long as its connection lives. A lock that the driver takes after a
+conflict is *optional*: the program knows nothing of it, so it causes no long wait on either side.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from time import monotonic
+from typing import TypeVar
+
+from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._database.delivery.exactly_once import NewerError, retry_missing_table
+from pyrqlite._database.state.lock_queue import Ticket, of_this_process
+from pyrqlite._database.state.session import Session, lock_timeout, send_query, send_repeatable
+from pyrqlite._database.system_tables import lock_tickets as tickets
+from pyrqlite._database.system_tables.lock_tickets import (
+    ALL_ROWS,
+    ONE_WRITE,
+    SOME_ROWS,
+    WHOLE_DATABASE,
+    order,
+)
+from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
+from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import Error, OperationalError, ProgrammingError, SerializationError
+
+T = TypeVar("T")
+
+# Each ticket costs an entry of the Raft log, which a loop must not pay for each row.
+MOST_TICKETS = 10
+BEAT_SECONDS = 0.5
+# A waiter evicts a ticket whose counter has stood still during so many beats of its own. Seconds would count
+# against a living process while the cluster has no leader.
+_SILENT_BEATS = 4
+# An optional lock is had for so long, and waited for a little longer.
+_OPTIONAL_SECONDS, _OPTIONAL_WAIT_SECONDS = 2.0, 3.0
+_DEADLOCK_SECONDS = 2.0
+_RELEASE_SECONDS = 2.0
+# Nothing can wake another process. It asks after a pause for each ticket ahead, which grows while the first stays.
+_FIRST_PAUSE_SECONDS, _PAUSE_GROWTH, _LONGEST_PAUSE_SECONDS = 0.004, 1.5, 0.1
+
+
+class Lock:
+    """The locks of one transaction, or of one write. They save conflicts; a commit is validated all the same."""
+
+    def __init__(self, session: Session) -> None:
+        self._session, self._queue = session, session.database.locks
+        self._tickets: list[Ticket] = []
+
+    @property
+    def tickets(self) -> list[Ticket]:
+        """The tickets that it has. Others may have ended an optional one, and a fork leaves all to the parent."""
+        return self._tickets and [each for each in self._tickets if each in self._queue]
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether it has any lock."""
+        return bool(self.tickets)
+
+    @property
+    def turn(self) -> Ticket | None:
+        """The ticket with which its write passes the gate."""
+        for each in self.tickets:
+            if each.names in (WHOLE_DATABASE, ONE_WRITE):
+                return each
+        return None
+
+    @property
+    def turn_id(self) -> int | None:
+        """The id of that ticket."""
+        turn = self.turn
+        return None if turn is None else turn.id
+
+    @property
+    def has_database(self) -> bool:
+        """Whether all other writers wait until it is released."""
+        turn = self.turn
+        return turn is not None and turn.names == WHOLE_DATABASE and not turn.is_optional
+
+    def acquire(self, names: frozenset[str]) -> Flow[None]:
+        """Wait until nobody else has a lock of these names.
+
+        Raises OperationalError, "database is locked", after the option `lock_timeout`, and SerializationError for
+        what looks like a deadlock. The earlier locks stay in both cases.
+        """
+        for each in self.tickets:
+            if each.is_optional and names <= each.names and _age(each) < BEAT_SECONDS:
+                each.is_optional = False  # the keeper beats for it before anybody can evict it
+            elif each.is_optional and names <= each.names:
+                each.is_optional = False
+                self._tickets.remove(each)
+                yield from self._wait(each)
+            elif each.is_optional or each.names == ONE_WRITE:
+                self._queue.leave(each)
+        names = names.difference(*(each.names for each in self.tickets))
+        if names and not (yield from self._wait(self._join(names))):
+            all_rows = self._join(ALL_ROWS)
+            try:
+                yield from self._wait(all_rows)
+                yield from self._wait(self._join(names))
+            except BaseException:
+                self._queue.leave(all_rows)
+                raise
+
+    def acquire_rows(self, regions: frozenset[str]) -> Flow[None]:
+        """Like `acquire`, for FOR UPDATE. A transaction that locks row after row gets the whole database."""
+        # That includes its rows. Their lock may belong to a writer that waits for this transaction.
+        if regions and not self.has_database:
+            own = self.tickets
+            is_new = regions.difference(*(each.names for each in own))
+            is_loop = is_new and len(own) >= MOST_TICKETS
+            yield from self.acquire(WHOLE_DATABASE if is_loop else _names_of(regions))
+
+    def acquire_optional(self, regions: frozenset[str]) -> Flow[None]:
+        """Wait a little for a lock that the program has not asked for, unless it has another one."""
+        if regions and not self.is_taken:
+            yield from self._wait(self._join(_names_of(regions), is_optional=True))
+
+    def wait_for_turn(self) -> Flow[None]:
+        """Wait until a write that the gate has refused may be sent again. Raises the errors of `acquire`."""
+        names = WHOLE_DATABASE if self.has_database else ONE_WRITE
+        if (evicted := self.turn) is not None:
+            self._queue.leave(evicted)
+        yield from self.acquire(names)
+
+    def come_back(self) -> Flow[None]:
+        """Take the turn again that a refused commit has given up."""
+        if (turn := self.turn) is not None:
+            yield from _change_queue(self._session, [tickets.come_back(turn.id, turn.names)])
+
+    def _join(self, names: frozenset[str], *, is_optional: bool = False) -> Ticket:
+        return self._queue.join(names, self._session.is_alive, is_optional=is_optional)
+
+    def _wait(self, ticket: Ticket) -> Flow[bool]:
+        """Return whether the ticket has its lock. One for the database leaves if others have locked rows."""
+        session, earlier = self._session, self.tickets
+        try:
+            self._tickets = [*earlier, ticket]
+            session.start_keeper(session)
+            if (yield from _Wait(session, ticket, earlier).run()):
+                ticket.first_since = monotonic()
+                return True
+            self._queue.leave(ticket)
+            yield from release_locks(session)  # that opens the gate for their commits
+        except _GaveUpError as reason:
+            self._queue.leave(ticket)
+            yield from release_locks(session)  # else the next waiter would wait for this one
+            if not ticket.is_optional:
+                raise reason.error from None
+        except BaseException:
+            self._queue.leave(ticket)
+            raise
+        return False
+
+    def release(self) -> Flow[None]:
+        """Give the locks up, and delete their tickets."""
+        self.abandon()
+        yield from release_locks(self._session)
+
+    def abandon(self, *, is_deleted: bool = False) -> None:
+        """Give the locks up without a request. Unless a write has deleted the tickets, `release_locks` does."""
+        for each in self._tickets:
+            self._queue.leave(each, is_deleted=is_deleted)
+        self._tickets = []
+
+    def release_after(self, flow: Flow[T]) -> Flow[T]:
+        """Run a flow, and release the locks that it leaves."""
+        try:
+            try:
+                result = yield from flow
+            finally:
+                self.abandon()
+        except (Error, NewerError):
+            yield from release_locks(self._session)
+            raise
+        yield from release_locks(self._session)
+        return result
+
+
+def _names_of(regions: frozenset[str]) -> frozenset[str]:
+    """Return the names of the ticket for these regions. That of everything is the name of the database."""
+    return WHOLE_DATABASE if regions >= WHOLE_DATABASE else regions | SOME_ROWS
+
+
+def _age(ticket: Ticket) -> float:
+    return 0.0 if ticket.first_since is None else monotonic() - ticket.first_since
+
+
+class _GaveUpError(Exception):
+    """A wait has ended without the lock."""
+
+    def __init__(self, error: Error) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
+def _locked(why: str) -> _GaveUpError:
+    error = statement_error("database is locked")  # programs compare the complete text
+    error.add_note(why)
+    return _GaveUpError(error)
+
+
+class _Wait:
+    """The wait of one ticket: first for those of this process, then for all others."""
+
+    def __init__(self, session: Session, ticket: Ticket, earlier: Sequence[Ticket]) -> None:
+        self._session, self._queue = session, session.database.locks
+        self._ticket, self._earlier = ticket, earlier
+        self._timeout, began = lock_timeout(session), monotonic()
+        self._end = math.inf if self._timeout is None else began + self._timeout
+        # The ticket that is first, and since when.
+        self._first, self._first_since = 0, began
+        self._held = frozenset[str]().union(*(each.names for each in earlier))
+        is_in_order = not earlier or order(self._held)[-1] < order(ticket.names)[0]
+        self._suspect_at = math.inf if is_in_order else began + _DEADLOCK_SECONDS
+        # A ticket for all rows waits for this transaction, and so do the rows behind that one. So it passes them.
+        self._passes = self._held >= SOME_ROWS and tickets.are_rows(ticket.names)
+
+    def run(self) -> Flow[bool]:
+        """Wait for the lock, and return True; False if it has to wait for all rows first. Raises _GaveUpError."""
+        # Only the server knows whom it passes.
+        while not self._passes and (before := self._queue.before(self._ticket)):
+            if ended := [each for each in before if self._has_ended(each)]:
+                for each in ended:
+                    self._queue.leave(each)
+                continue
+            self._see_first(before[0].id)
+            yield from self._consider_giving_up(before)
+            seconds = min(BEAT_SECONDS, max(self._end - monotonic(), 0.0))
+            yield Sleep(seconds, self._ticket.wakeup)
+        return (yield from self._in_cluster())
+
+    def _in_cluster(self) -> Flow[bool]:
+        session, ticket = self._session, self._ticket
+        query = tickets.ahead(ticket.id, ticket.names)
+        # For each ticket ahead and its counter, how many beats of this one have found it so.
+        silent: dict[tuple[int, int], int] = {}
+        take = tickets.take(ticket.id, ticket.names, passes=self._passes)
+        changes = [take]
+        # Two transactions that have rows, and then need the database, must not wait for each other.
+        minds_rows = ticket.names == WHOLE_DATABASE and self._held.isdisjoint(SOME_ROWS | ALL_ROWS)
+        first_seen, beat_at, pause = None, monotonic(), 0.0
+        while True:
+            if minds_rows and changes == [take]:
+                any_rows = tickets.others_with(SOME_ROWS, ())
+                *_, rows, result = yield from _change_queue(session, changes, any_rows, query)
+                if rows.values:
+                    return False
+            elif changes:
+                *_, result = yield from _change_queue(session, changes, query)
+            else:
+                [result] = (yield from send_query(session, [query])).results
+            is_gone = result.error == f"no such table: {QUEUE}"
+            ahead: dict[int, int] = {} if is_gone else dict(map(tuple, result.check().values))
+            if ahead.pop(ticket.id, None) is None:
+                # A restore has ended all locks, or this process was frozen and others have evicted it.
+                changes = [take]
+                continue
+            if not ahead:
+                return True
+            if changes:
+                silent = {each: silent.get(each, -1) + 1 for each in ahead.items()}
+                beat_at = monotonic() + BEAT_SECONDS
+            known = [*filter(None, map(of_this_process, ahead))]
+            living = [each for each in known if each.is_kept]
+            dead = {each for (each, _), beats in silent.items() if beats >= _SILENT_BEATS}
+            dead -= {each.id for each in living}
+            dead |= {each.id for each in known if self._has_ended(each)}
+            if changes := [tickets.evict(each, ahead[each]) for each in sorted(dead & {*ahead})]:
+                silent = {each: beats - 1 for each, beats in silent.items()}  # this is no beat
+                continue
+            is_same = self._see_first(next(iter(ahead)))
+            first_seen = first_seen or ahead
+            # Who gives up before a sign of life leaves a dead ticket to the next one, who may do the same.
+            if living or ahead != first_seen or ticket.is_optional:
+                yield from self._consider_giving_up(living)
+            pause = pause * _PAUSE_GROWTH if is_same else _FIRST_PAUSE_SECONDS * len(ahead)
+            pause = min(pause or _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
+            yield Sleep(min(pause, max(beat_at - monotonic(), 0.0)))
+            if monotonic() >= beat_at:
+                changes = [tickets.beat([ticket.id])]
+
+    def _has_ended(self, other: Ticket) -> bool:
+        """Return whether to remove this ticket of the own process. An optional lock is no reason for an error."""
+        is_spare = other.is_optional and other.first_since is not None
+        if is_spare and (other.is_of_caller or monotonic() >= self._end):
+            return True
+        return not other.is_alive() or (is_spare and _age(other) > _OPTIONAL_SECONDS)
+
+    def _see_first(self, first: int) -> bool:
+        """Return whether this ticket was the first at the last look too."""
+        is_same = first == self._first
+        if not is_same:
+            self._first, self._first_since = first, monotonic()
+        return is_same
+
+    def _consider_giving_up(self, of_process: Iterable[Ticket]) -> Flow[None]:
+        """Raise _GaveUpError if it is no use to wait longer. These tickets ahead are of this process."""
+        ticket, now = self._ticket, monotonic()
+        # Programs for `sqlite3`, and those that ask for a lock, may pass a connection on to another thread.
+        is_unasked = ticket.names == ONE_WRITE and not self._session.mode.like_sqlite3
+        if (is_unasked or ticket.is_optional) and any(each.is_of_caller for each in of_process):
+            raise _locked(
+                "Another connection of this thread or task has locked the database. Nothing was written. "
+                "End its transaction first, or write with that connection."
+            )
+        if now >= self._end or (
+            ticket.is_optional and now - self._first_since > _OPTIONAL_WAIT_SECONDS
+        ):
+            raise _locked(
+                f"Others had the lock for longer than lock_timeout, {self._timeout} s. "
+                "Keep transactions short, or raise it."
+            )
+        if now >= self._suspect_at:
+            self._suspect_at = now + BEAT_SECONDS
+            if (yield from self._is_waited_for()):
+                raise _GaveUpError(
+                    SerializationError(
+                        f"this transaction has waited {_DEADLOCK_SECONDS:g} s for another lock while others "
+                        "wait for one that it has, which may be a deadlock: run it again, or lock all rows with "
+                        "one SELECT"
+                    )
+                )
+
+    def _is_waited_for(self) -> Flow[bool]:
+        names, own = tickets.waiting_for(self._held), [*self._earlier, self._ticket]
+        if any(each.names & names for each in self._queue.tickets() if each not in own):
+            return True
+        query = tickets.others_with(names, [each.id for each in own])
+        [result] = (yield from send_query(self._session, [query])).results
+        return result.error is None and bool(result.values)
+
+
+def _change_queue(session: Session, changes: Sequence[Item], *queries: Item) -> Flow[list[Result]]:
+    """Change tickets, and return all results. The same request deletes those that have left."""
+    queue = session.database.locks
+    forget = [queue.forget()] if queue.has_forgotten else []
+
+    def send() -> Flow[list[Result]]:
+        items = [*forget, *changes, tickets.SET_GATE, *queries]
+        answer = yield from send_repeatable(session, items, REQUEST)
+        return [each.check() for each in answer.results]
+
+    with_queue = partial(retry_missing_table, session, QUEUE, send)
+    try:
+        return (yield from retry_missing_table(session, VERSIONS, with_queue))
+    except BaseException:
+        queue.has_forgotten |= bool(forget)
+        raise
+
+
+def release_locks(session: Session) -> Flow[None]:
+    """Delete the tickets that have left without a write: those of transactions that were rolled back."""
+    queue = session.database.locks
+    if not queue.has_forgotten:
+        return
+    is_sent = False
+    try:
+        # If it fails, the keeper tries again, and waiters evict them. Without the table there are no tickets.
+        with suppress(OperationalError, ProgrammingError):
+            flow = send_repeatable(session, [queue.forget(), tickets.SET_GATE])
+            yield from with_deadline(flow, _RELEASE_SECONDS)
+            is_sent = True
+    finally:
+        queue.has_forgotten |= not is_sent

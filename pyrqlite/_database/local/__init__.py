@@ -1,1 +1,0 @@
-"""Read the SQLite file of a node on this machine."""

@@ -1,0 +1,310 @@
+"""Reads: packed by SQLite, or in the server's own form."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from functools import partial
+from time import monotonic
+from typing import Any
+
+from pyrqlite._database.reads.snapshot import ItemSender, Snapshot
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.session import (
+    CallOptions,
+    Outcome,
+    Session,
+    send_query,
+    send_statements,
+)
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._plan.binding.result_columns import ManyKeys
+from pyrqlite._plan.packing.packed_query import RELOAD_SCHEMA, OldSchema, PackedRead, WrongForm
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import as_transaction
+from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, dumps, item, loads
+from pyrqlite._protocol.spool import SpooledItem
+from pyrqlite._replica.replica_reads import (
+    options_after,
+    read_local,
+    refresh_local,
+    result_if_cut_off,
+)
+from pyrqlite._sql.pragma import pragma_name
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Query, StatementKind
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
+from pyrqlite.errors import DatabaseError, InternalError, NotSupportedError, ProgrammingError
+
+# Shared reads: queries by key that wait at the same time go as one statement, in a group (`_database/group_commit.py`).
+#
+# Only a query that finds at most one row, by an index, and computes nothing, is shared. So no member delays another.
+# Each member gets the response that it would have got alone. If anything fails, all are sent alone.
+
+# While fewer reads by key are under way, another one goes at once, and alone.
+MOST_ALONE = 4
+
+
+class SharedRead:
+    """The part of a request whose last statement is a query by key. `sender` tells who may share it."""
+
+    __slots__ = ("_before", "_form", "_values", "kind")
+
+    def __init__(self, sender: Hashable, form: ManyKeys, items: Sequence[Item]) -> None:
+        self._before, self._values = items[:-1], items[-1][1:]
+        self._form = form
+        self.kind: Hashable = (sender, form, *self._before)
+
+    def merge(self, parts: Sequence[SharedRead], request: Request) -> tuple[Request, Split]:
+        """Return one request for these parts, and how to split its response."""
+        query: list[Any] = [self._form.query(len(parts))]
+        for part in parts:
+            query += part._values
+        merged = request._replace(body=dumps([*self._before, query]))
+        return merged, partial(_split, len(parts))
+
+
+def _split(count: int, response: Response) -> Sequence[Response | None]:
+    """Return the response of each member; None for all unless the query has succeeded."""
+    try:
+        *before, result = loads(response.body)["results"]
+        version, *rows = result["values"]
+    except (ValueError, TypeError, KeyError):
+        return [None] * count
+    if response.status != 200 or "error" in result or len(rows) != count:
+        return [None] * count
+    shares = []
+    for row in rows:
+        values = [version] if row == [None] else [version, row]
+        body = dumps({"results": [*before, {"values": values}]})
+        shares.append(Response(200, response.headers, body, response.node))
+    return shares
+
+
+def read(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
+) -> Flow[Outcome]:
+    """Return the rows of a SELECT or VALUES, exact."""
+    if options.at_least is None and session.database.local is None:
+        return _read_at_node(session, query, options, snapshot)
+    return _read_recent(session, query, options, snapshot)
+
+
+def _read_recent(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+) -> Flow[Outcome]:
+    """Read from the local file or from a node, if that has the writes that the read must see."""
+    local = session.database.local
+    if local is not None:
+        if options.allows_local and snapshot is None:
+            found = read_local(session, local, query, options)
+            if found is None and (yield from refresh_local(session, local, query, options)):
+                found = read_local(session, local, query, options)
+            if found is not None:
+                return found
+        options = options_after(session, options)
+    return (yield from _read_not_older(session, query, options, snapshot, _read_at_node))
+
+
+def _read_not_older(
+    session: Session,
+    query: Query,
+    options: CallOptions,
+    snapshot: Snapshot | None,
+    reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
+) -> Flow[Outcome]:
+    """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
+    if session.database.local is not None and (snapshot is None or not snapshot.items):
+        stored = yield from result_if_cut_off(session, query.statement.text, options)
+        if stored is not None:
+            return decode(stored)
+    if options.at_least is None:
+        return (yield from reader(session, query, options, snapshot))
+    if snapshot is None or not snapshot.items:
+        snapshot = Snapshot([version_table.CLOCK])
+    clock = session.database.clock
+    try:
+        outcome = yield from reader(session, query, options, snapshot)
+    except DatabaseError:  # perhaps because of what the node has not applied yet
+        if not snapshot.results or clock.read(snapshot.results[0]) >= options.at_least:
+            raise
+    else:
+        if clock.read(snapshot.results[0]) >= options.at_least:
+            return outcome
+    # A new leader may not have applied the write either: at this level it does that first.
+    options = options.replace(level="linearizable", freshness=None, freshness_strict=False)
+    return (yield from reader(session, query, options, snapshot))
+
+
+def send_read(session: Session, options: CallOptions, items: Sequence[Item]) -> Flow[Answer]:
+    """Send queries for one snapshot to the node that the options ask for."""
+    endpoint = options.read_endpoint
+    if len(items) > 1:
+        endpoint = as_transaction(endpoint)
+    return send_statements(session, endpoint, items, options.timeout, options.read_kind)
+
+
+def _read_at_node(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+) -> Flow[Outcome]:
+    database = session.database
+    cache = database.schema_cache
+    is_fresh = monotonic() < cache.expires_at
+    # A read that any node may answer must work without a leader, which loading the schema needs.
+    if (
+        not is_fresh
+        and options.read_kind is RequestKind.READ
+        and ReadPlan.of(query.original, None).shows_columns
+    ):
+        is_fresh = (yield from current_schema(session)) is not None
+    packed = _packed(database, query, cache.schema if is_fresh else None)
+    while True:
+        try:
+            if snapshot or not (packed.is_by_key and database.capabilities.has_exact_json_reals):
+                send, spools = partial(send_read, session, options), options.batch_rows > 0
+                return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
+            items = [item(packed.text, query.values)]
+            share, under_way, own = None, database.reads_by_key, id(items)
+            if len(under_way) >= MOST_ALONE and packed.many is not None:
+                share = partial(SharedRead, (database, options.timeout), packed.many)
+            try:
+                under_way.add(own)
+                answer = yield from send_statements(
+                    session, options.read_endpoint, items, options.timeout, options.read_kind, share
+                )
+            finally:
+                under_way.discard(own)
+            if not database.capabilities.has_exact_json_reals:
+                continue  # only this answer has shown that a node is old
+            rows = packed.rows_by_key(answer.results[0])
+            return Outcome(packed.described, rows, len(rows))
+        except WrongForm as wrong:
+            packed = _other_form(database, query, packed, wrong)
+        except OldSchema:
+            if options.read_kind.led:
+                cache.expire()
+            elif packed.columns is not None:  # this node may count versions in its own way
+                database.width(hash(query.statement.text)).columns = len(packed.columns.packings)
+            packed = _packed(database, query, None, asks=True)
+        except ProgrammingError as error:
+            # A node that has just started may not know its tables yet. The level none asks for what the node has.
+            if "no such table" not in str(error) or options.level in ("none", "strong"):
+                raise
+            options = options.replace(level="strong", freshness=None, freshness_strict=False)
+
+
+def _packed(
+    database: Database, query: Query, schema: Schema | None, asks: bool = False
+) -> PackedRead:
+    """Return the form of a query. If it `asks`, the server has to tell its columns."""
+    width = database.width(hash(query.statement.text)).columns
+    capabilities = database.capabilities
+    # The first read expects a new server. `read_rows` repeats it if that was wrong.
+    is_old = capabilities.sqlite_version is not None and not capabilities.has_exact_json_reals
+    plan = ReadPlan.of(query.original, schema)
+    if width is None and query.statement is query.original and not (asks or is_old):
+        return plan.usual_form
+    return plan.packed(query.statement, width, asks, is_old)
+
+
+def _other_form(
+    database: Database, query: Query, tried: PackedRead, wrong: WrongForm
+) -> PackedRead:
+    """Return the form that a query needs, and remember its width."""
+    database.width(hash(query.statement.text)).columns = wrong.width
+    return PackedRead(query, None, wrong.width, wrong.packing, long_reals=tried.long_reals)
+
+
+def writing_query_error() -> NotSupportedError:
+    """Return the error for a query that calls a function that writes."""
+    return NotSupportedError(
+        "this query calls a function that writes, and rqlite does not keep the writes of a query: nothing was "
+        "applied. Run it with executescript(), which commits first and shows no result"
+    )
+
+
+def last_write(session: Session) -> Flow[int]:
+    """Return the time of the last write to the database, for the option `at_least`."""
+    answer = yield from send_query(session, [version_table.CLOCK], "linearizable")
+    return session.database.clock.read(answer.results[0])
+
+
+def read_rows(
+    session: Session,
+    query: Query,
+    send: ItemSender,
+    snapshot: Snapshot | None = None,
+    read: PackedRead | None = None,
+    *,
+    spools: bool = False,
+) -> Flow[Outcome]:
+    """Return the rows of a query that is sent by `send`, exact. If it `spools`, many rows stay in a file."""
+    database = session.database
+    read = read or _packed(database, query, None, asks=True)
+    capabilities = database.capabilities
+    errors = "surrogateescape" if session.has_text_factory else "strict"
+    for _ in range(5):
+        items = read.items(query.values)
+        if spools and read.is_by_column:
+            items[-1] = SpooledItem(items[-1])
+        is_first = capabilities.sqlite_version is None
+        if is_first:
+            items.append(CAPABILITIES_QUERY)
+        if snapshot is None:
+            results: Sequence[Result] = (yield from send(items)).results
+        elif read.is_by_key and len(items) == len(snapshot.items) == 1 and database.clock.latest:
+            results = yield from snapshot.send_by_key(send, items[0])
+        else:
+            results = yield from snapshot.send(send, items)
+        if is_first and len(results) == len(items):  # a dry run ends at an error
+            *results, found = results
+            capabilities.record_result(found)
+        if not (read.long_reals or capabilities.has_exact_json_reals):
+            read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
+            continue
+        try:
+            described, rows = read.answer(results, errors)
+            return Outcome(described, rows, len(rows))
+        except WrongForm as wrong:
+            read = _other_form(database, query, read, wrong)
+    raise InternalError(
+        "the columns of a query changed with every attempt to read it: run it again"
+    )
+
+
+def read_plain(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
+) -> Flow[Outcome]:
+    """Return the rows of a PRAGMA or EXPLAIN, which cannot be packed."""
+    return _read_not_older(session, query, options, snapshot, _read_plain_at_node)
+
+
+def _read_plain_at_node(
+    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+) -> Flow[Outcome]:
+    # Only the server's parser recognizes an EXPLAIN.
+    is_explain = query.statement.kind is StatementKind.EXPLAIN
+    endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=is_explain)
+    text = query.statement.text
+    if (
+        query.statement.kind is StatementKind.PRAGMA
+        and pragma_name(query.statement) == "journal_mode"
+    ):
+        text = "SELECT * FROM pragma_journal_mode"  # older servers take the PRAGMA for a write
+    # PRAGMA index_list and its like do not notice by themselves that the schema has changed.
+    items = [RELOAD_SCHEMA, item(text, query.values)]
+    send = partial(
+        send_statements, session, endpoint, timeout=options.timeout, kind=options.read_kind
+    )
+    results = yield from (snapshot or Snapshot()).send(send, items)
+    return decode(results[-1])
+
+
+def decode(result: Result) -> Outcome:
+    """Return what a result in the server's own form says; raises the statement's error."""
+    result.check()
+    if result.columns is None:
+        return Outcome()
+    rows = decode_rows(result)
+    return Outcome(list(zip(result.columns, result.types, strict=True)), rows, len(rows))

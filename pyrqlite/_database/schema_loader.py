@@ -1,0 +1,212 @@
+"""Load the schema: once for all connections of a process, and again when it may be old."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from time import monotonic
+
+from pyrqlite._database.delivery.dry_run import dry_run
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.state.session import Session, send_query, send_repeatable, shared_if_alike
+from pyrqlite._database.system_tables import tracked_tables, version_table
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import EXECUTE, as_transaction
+from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
+from pyrqlite._replica.replica_reads import schema_if_cut_off
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import Column, Schema, Table, View
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
+
+# A connection of the server with an old schema would tell old columns. Any read makes it load the new one.
+_RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
+# Other clients may change the schema between a load and the renewal of triggers.
+_MOST_RENEWALS = 10
+
+
+def current_schema(session: Session) -> Flow[Schema | None]:
+    """Return the schema as it was at most a minute ago; None if the user may not read it.
+
+    It is read at the level strong: at any other level, a node that has just started may show an older one.
+    After DDL of this process the level weak is enough for once, since that shows all its writes.
+    """
+    cache = session.database.schema_cache
+    if cache.is_fresh():
+        return cache.schema
+    if (stored := (yield from schema_if_cut_off(session))) is not None:
+        return stored
+    if (yield from _confirm(session)):
+        return cache.schema
+    # If the triggers cannot be renewed (the user may only read), the next load tries again.
+    yield from _load_and_renew(session)
+    return cache.schema
+
+
+def renewed_schema(session: Session) -> Flow[Schema]:
+    """Load the schema, in which all tracked tables have intact triggers.
+
+    Raises AccessDeniedError if the user may not read it, or may not renew triggers that need it.
+    """
+    error = yield from _load_and_renew(session)
+    if error is not None:
+        raise error
+    schema = session.database.schema_cache.schema
+    assert schema is not None
+    return schema
+
+
+def _confirm(session: Session) -> Flow[bool]:
+    """Return whether the schema was only in doubt, and is that of the leader. This takes no Raft entry.
+
+    Some programs do it for each statement. The server sends all definitions faster than it computes checksums.
+    """
+    cache = session.database.schema_cache
+    if monotonic() >= cache.doubted_until or (schema := cache.schema) is None:
+        return False
+    results = (yield from send_query(session, SCHEMA_QUERIES[:2])).results
+    if first_error(results) is None:
+        objects, header = (result.values[0][0] for result in results)
+        digest = hash((objects, header))
+        if digest == cache.digest or describes(objects, header, schema):
+            cache.digest = digest
+            cache.expires_at = cache.doubted_until  # 0 if it has expired meanwhile
+    return cache.is_fresh()
+
+
+def _load(session: Session) -> Flow[list[Item]]:
+    """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
+    cache = session.database.schema_cache
+    changes = Changes(cache.schema)
+    items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracked_tables.CLOCK_AND_NAMES]
+    follows_own_ddl, cache.own_ddl_until = monotonic() < cache.own_ddl_until, 0.0
+    try:
+        if follows_own_ddl:
+            answer = yield from send_query(session, items)
+        else:
+            # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
+            share = shared_if_alike(session, dumps(items))
+            answer = yield from send_query(session, items, "strong", share)
+    except AccessDeniedError:
+        cache.put(None)
+        raise
+    described, capabilities, clock = answer.results
+    session.database.capabilities.record_result(capabilities)
+    # Hundreds of tasks may have waited for this answer. Each would build a schema, and plan anew for it.
+    digest, loaded = hash((*changes.item, *described.check().values[0])), cache.loaded
+    if loaded is None or loaded[0] != digest:
+        loaded = cache.loaded = digest, schema_in(changes, described)
+    schema, tracked = loaded[1], tracked_tables.TrackedNames.read(clock)
+    session.database.created_tables.clear()
+    cache.put(schema, session.database.clock.read(clock))
+    cache.digest = 0
+    session.database.clock.has_tracking = tracked.has_any
+    cache.tracked_names = tracked
+    return tracked_tables.renewal(schema, tracked)
+
+
+def _load_and_renew(session: Session) -> Flow[DatabaseError | None]:
+    """Put the schema in the cache, and renew the triggers that need it. Return what has prevented that."""
+    try:
+        for _ in range(_MOST_RENEWALS):
+            if not (renewal := (yield from _load(session))):
+                return None
+            # Other programs may have written while the triggers were missing.
+            clock = session.database.clock
+            watermark, note = version_table.watermark_and_record(clock, DEFINITION.write_set)
+            items = [watermark, *renewal, note]
+            answer = yield from send_repeatable(session, items, as_transaction(EXECUTE))
+            error = first_error(answer.results)
+            if error is not None and not version_table.is_old_schema(answer.results[-1].error):
+                return error
+    except AccessDeniedError as denied:
+        return denied
+    return OperationalError("the schema changes too often to renew the triggers: try again later")
+
+
+def expire_after_ddl(session: Session) -> Flow[None]:
+    """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
+    session.database.schema_cache.record_own_ddl()
+    session.database.expire_schema()
+    if session.database.clock.has_tracking:
+        # The DDL is applied, and must not look as if it had failed.
+        with suppress(OperationalError):
+            yield from current_schema(session)
+
+
+def check_version(session: Session, version: int, *, is_of_leader: bool) -> None:
+    """Let the cached schema expire if a node has another version of it."""
+    cache = session.database.schema_cache
+    if cache.schema is None or version == cache.schema.version:
+        return
+    if is_of_leader:
+        cache.expire()
+    elif version not in cache.other_versions:  # it may lag, or count in its own way
+        cache.other_versions.add(version)
+        cache.doubt()
+
+
+def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
+    """Return what a write has to assert if it was planned with these tables and views of a schema."""
+    return None if schema is None or not names else fingerprint(schema, names)
+
+
+def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
+    """Return whether the leader has other definitions than these, by a plain read."""
+    if expected is None:
+        return False
+    answer = yield from send_query(session, [[f"SELECT {expected.differs}", *expected.values]])
+    return bool(answer.results[0].check().values[0][0])
+
+
+def schema_in(changes: Changes, result: Result) -> Schema:
+    """Return the schema from the result of this query. Raises the query's error."""
+    return changes.schema(result.check().values[0])
+
+
+def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema) -> Flow[Schema]:
+    """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
+    changes = Changes(known)
+    [result] = (yield from send([changes.item])).results
+    found = schema_in(changes, result)
+    return known if found.objects == known.objects else found  # nodes count versions differently
+
+
+def schema_after(
+    session: Session, items: Sequence[Item], *, has_keys_off: bool, has_recursion: bool
+) -> Flow[Schema]:
+    """Return the schema as it would be after these statements, by a dry run."""
+    request, changes = SqlRequest(), Changes(session.database.schema_cache.schema)
+    given, described = request.extend(items), request.add(changes.item)
+    _, results = yield from dry_run(
+        session, request.items, has_keys_off=has_keys_off, has_recursion=has_recursion
+    )
+    error = first_error(results[given])
+    if error is not None:
+        raise error
+    return schema_in(changes, results[described])
+
+
+def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:
+    """Add the columns of a view or a virtual table to `schema.described`.
+
+    The schema's own queries leave them out, since one broken view would fail them all.
+    """
+    if view in schema.described:
+        return
+    items: list[Item] = [_RELOAD_SCHEMA, f"SELECT * FROM {quote_name(view.name)} LIMIT 0"]
+    answer = yield from send_query(session, items, "strong")
+    result = answer.results[-1]
+    columns = [
+        Column(name, declared, False, None, 0, 0)
+        for name, declared in zip(result.columns or (), result.types, strict=True)
+    ]
+    # If the view is broken, every statement that uses it fails anyway.
+    schema.described[view] = (
+        Table(view.name, "view", view.sql, False, False, tuple(columns), (), ())
+        if columns
+        else None
+    )

@@ -1,0 +1,1 @@
+"""What a process and a connection remember of a database."""

@@ -1,0 +1,250 @@
+"""What all connections of a process to one database share."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any
+
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.discovery import SingleFlight
+from pyrqlite._cluster.reference_counting import Shared
+from pyrqlite._database.state.key_ranges import KeyRanges
+from pyrqlite._database.state.lock_queue import LocalQueue
+from pyrqlite._database.state.read_your_writes import OwnWrites
+from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
+from pyrqlite._database.system_tables.tracked_tables import TrackedNames
+from pyrqlite._database.system_tables.version_table import Clock
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._protocol.capabilities import Capabilities
+from pyrqlite._replica.freshness import FileFreshness, ReplicaFreshness
+from pyrqlite._replica.path_check import check_path
+from pyrqlite._sql.schema import Schema
+from pyrqlite.options import Options
+
+_SCHEMA_SECONDS = 60.0
+# After so long, a listing of the nodes' versions counts as abandoned.
+_LISTING_SECONDS = 3.0
+
+
+@dataclass(slots=True)
+class Width:
+    """The number of columns of a query that does not tell it by its text, once the server has."""
+
+    columns: int | None = None
+    # A fetch of its whole row could not answer it, as that is too large.
+    needs_own_query: bool = False
+
+
+class SchemaCache:
+    """The schema; None if it is not loaded yet, or if the user may not read it.
+
+    `time` is the clock of the version table when it was loaded; `expires_at` is a time of monotonic().
+    """
+
+    def __init__(self) -> None:
+        self.schema: Schema | None = None
+        self.time = 0
+        self.expires_at = 0.0
+        self.tracked_names = TrackedNames()
+        # A hash of the answer that has confirmed it last. Until `doubted_until` it is enough to compare it.
+        self.digest = 0
+        self.doubted_until = 0.0
+        # A hash of the last load, with its answer, and the schema from that.
+        self.loaded: tuple[int, Schema] | None = None
+        # Until then the next load needs no Raft entry, since this process has just changed the schema.
+        self.own_ddl_until = 0.0
+        # The versions that other nodes than the leader have shown since it was loaded.
+        self.other_versions: set[int] = set()
+        # The same, or one that any node has shown since. It is only for reads at the level none.
+        self.at_node: Schema | None = None
+        self.at_node_until = 0.0
+
+    def is_fresh(self) -> bool:
+        """Return whether the schema may be used without loading it again."""
+        return time.monotonic() < self.expires_at
+
+    def put(self, schema: Schema | None, time_of_versions: int = 0) -> None:
+        """Store a schema that was just loaded."""
+        if self.schema is not None and self.schema is not schema:
+            self.schema.drop_plans()
+            self.other_versions = set()
+        self.schema, self.time = schema, time_of_versions
+        self.expires_at = time.monotonic() + _SCHEMA_SECONDS
+        self.put_at_node(schema)
+
+    def put_at_node(self, schema: Schema | None) -> None:
+        """Store a schema that any node has just shown."""
+        self.at_node, self.at_node_until = schema, time.monotonic() + _SCHEMA_SECONDS
+
+    def time_of(self, schema: Schema | None) -> int:
+        """Return the time of this schema; 0 if another thread or task has replaced it."""
+        loaded = self.time  # first, since `put` sets it last
+        return loaded if schema is self.schema else 0
+
+    def expire(self) -> None:
+        """Load the schema again before its next use."""
+        self.expires_at = self.doubted_until = self.at_node_until = 0.0
+
+    def record_own_ddl(self) -> None:
+        """Record that a leader has applied DDL of this process."""
+        self.own_ddl_until = time.monotonic() + _SCHEMA_SECONDS
+
+    def forget_refusal(self) -> None:
+        """After another 401, stop believing that the user may not read the schema: the password may be wrong."""
+        if self.schema is None:
+            self.expire()
+
+    def doubt(self) -> None:
+        """Compare the schema with that of the leader before its next use."""
+        if self.schema is not None and self.expires_at:
+            self.expires_at, self.doubted_until = 0.0, self.expires_at
+
+
+class Database:
+    """A cluster, and what the driver knows about its database."""
+
+    _lock: Any
+
+    def __init__(self, options: Options) -> None:
+        self.cluster = Cluster(options, self._forget)
+        self._options = options
+        self.locks = LocalQueue()
+        # The causes of a DeterminismWarning that were reported.
+        self.warned: set[tuple[str, ...]] = set()
+        # The `id` of each read by key that is under way.
+        self.reads_by_key: set[int] = set()
+        # The writes that are under way, or wait for a group.
+        self.writes: set[object] = set()
+        with_lock(self, Database._forget_requests)
+        self._replica_path: str | None = None
+        self._know_nothing()
+
+    def _forget_requests(self) -> None:
+        self.reads_by_key.clear()
+        self.writes.clear()
+
+    def _know_nothing(self) -> None:
+        options = self._options
+        # By the hash of the text, which may be long. A wrong width only costs a request.
+        self.width: Callable[[int], Width] = lru_cache(2048)(lambda _: Width())
+        self.schema_cache = SchemaCache()
+        self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
+        self.clock = Clock()
+        self.capabilities = Capabilities()
+        self.listing: SingleFlight[None] = SingleFlight(_LISTING_SECONDS)
+        self.local = None if options.local is None else FileFreshness(options.local)
+        if self._replica_path is not None:
+            self.local = ReplicaFreshness(self._replica_path, self.capabilities)
+        self.own_writes = None if options.is_embedded else OwnWrites()
+        self.row_keys = KeyRanges()
+        # The driver's tables that this process has made. The cached schema may be older.
+        self.created_tables: set[str] = set()
+        self.idempotency_keys = IdempotencyKeys()
+        # Until when, by monotonic(), a name of the database counts as compared, and as recorded.
+        self.checked_names: dict[str | None, float] = {}
+        self.recorded_names: dict[str, float] = {}
+
+    def use_replica(self, path: str | os.PathLike[str]) -> None:
+        """Read from a replica at this path. Raises InterfaceError if that has another file.
+
+        All connections to a server in this process share its database, also those that came without the option.
+        """
+        if self._replica_path is None:
+            real_path = os.path.realpath(path)
+            check_path(real_path)
+            with self._lock:
+                if self._replica_path is None:
+                    self.local = ReplicaFreshness(real_path, self.capabilities)
+                    self._replica_path = real_path
+
+    def _forget(self) -> None:
+        """Forget all that was true of the last cluster: the name leads to another one."""
+        local = self.local
+        self._know_nothing()
+        if local is not None:
+            local.close()
+
+    def expire_schema(self) -> None:
+        """Load the schema again before its next use, and drop reserved keys: tables may have changed."""
+        self.schema_cache.expire()
+        self.row_keys.clear()
+
+    def has_table(self, table: str) -> bool:
+        """Return whether this table of the driver is known to exist."""
+        schema = self.schema_cache.schema
+        return table in self.created_tables or (schema is not None and table in schema.tables)
+
+    def record_write(self, time: int | None) -> None:
+        """Record the time of an own write, which later reads have to see; None if it is not known."""
+        if time is None and self.own_writes is not None:
+            self.own_writes.record_unknown_write()
+        if self.local is None:
+            return
+        self.clock.record(time or 0)
+        self.local.record_write(knows_time=time is not None)
+
+    def close(self) -> None:
+        """Close the open sockets, or the file."""
+        self.locks.closed.set()
+        if self.local is not None:
+            self.local.close()
+        self.cluster.close()
+
+
+_databases: Shared[Database] = Shared(Database.close)
+
+
+def acquire(options: Options, *, for_loop: bool = False) -> Database:
+    """Return the database of these options. Connections with equal options share it.
+
+    An event loop brings its own transport, except for the embedded server.
+    """
+    database = _databases.acquire(options.shared_by(), lambda: Database(options))
+    try:
+        if options.replica is not None:
+            database.use_replica(options.replica)
+        database.cluster.credentials.load()
+        if not for_loop or options.is_embedded:
+            check_same_server(options, database, database.cluster.open_transport())
+    except BaseException:
+        release(options, database)
+        raise
+    return database
+
+
+def check_same_server(options: Options, database: Database, transport: object) -> None:
+    """Doubt what was kept for a new connection, unless a socket has stayed open.
+
+    Another server may have the address now, and count the same version for other tables.
+    """
+    if options.is_embedded or _databases.users(options.shared_by()) > 1:
+        return
+    if not getattr(transport, "has_idle_socket", False):  # a session of the user does not tell
+        database.schema_cache.doubt()
+        database.row_keys.clear()
+
+
+def release(options: Options, database: Database) -> None:
+    """Give back a database of `acquire`.
+
+    A cluster is kept for the next connection: many programs open one for each request. The last connection closes
+    a server in this process, so that others can have its file. A server that is too old may be upgraded.
+    """
+    keep = not options.is_embedded and database.capabilities.is_supported
+    _databases.release(options.shared_by(), database, keep=keep)
+
+
+def forget_clusters() -> None:
+    """Forget the clusters that have no open connection: other servers may get their addresses."""
+    _databases.close_idle()
+
+
+@atexit.register
+def _close_what_is_left() -> None:
+    for database in _databases.values():
+        database.close()

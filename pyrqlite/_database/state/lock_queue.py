@@ -1,0 +1,155 @@
+"""The tickets of this process. Only the first for each name goes to the server; the others wait to be woken."""
+
+from __future__ import annotations
+
+import secrets
+import sys
+import threading
+import weakref
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field
+from time import monotonic
+from typing import Any
+
+from pyrqlite._database.system_tables import lock_tickets as tickets
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._protocol.messages import Item
+
+
+def _caller() -> object:
+    """Return the running task, or else the thread."""
+    if (asyncio := sys.modules.get("asyncio")) is not None:
+        with suppress(RuntimeError):  # no loop runs
+            return asyncio.current_task() or threading.current_thread()
+    return threading.current_thread()
+
+
+@dataclass(eq=False)
+class Ticket:
+    """A place in the queue for some names."""
+
+    id: int
+    names: frozenset[str]
+    # Whether its connection can still end the transaction.
+    is_alive: Callable[[], bool]
+    # The program has not asked for it, so it causes no long wait on either side.
+    is_optional: bool
+    # Since when it has the lock, by monotonic().
+    first_since: float | None = None
+    # It is done when the tickets of this process before it have left.
+    wakeup: Future[None] = field(default_factory=Future)
+    _taker: weakref.ref[object] = field(default_factory=lambda: weakref.ref(_caller()))
+
+    @property
+    def is_of_caller(self) -> bool:
+        """Whether the running thread or task has taken it. That cannot end it while it waits."""
+        return self._taker() is _caller()
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether its process beats for it."""
+        return not (self.is_optional and self.first_since is not None) and self.is_alive()
+
+
+# Connections with different options have different queues, also if they reach the same database.
+_all_tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
+
+
+def of_this_process(ticket: int) -> Ticket | None:
+    """Return the ticket with this id, if any connection of this process has it."""
+    return _all_tickets.get(ticket)
+
+
+class LocalQueue:
+    """The tickets of all connections that share a `Database`."""
+
+    _lock: Any
+
+    def __init__(self) -> None:
+        self._tickets: dict[int, Ticket] = {}
+        # A forked process begins anew: the tickets that it knows of are those of its parent.
+        with_lock(self, LocalQueue._clear)
+        self._clear()
+
+    def _clear(self) -> None:
+        for each in self._tickets:
+            _all_tickets.pop(each, None)
+        self._tickets = {}
+        # Ids count up from a random number, so a range names all tickets that this process has ever had.
+        first = secrets.randbits(62)
+        self._issued = range(first, first)
+        # The server may still have tickets that have left.
+        self.has_forgotten = False
+        # When a ticket has last left, by monotonic().
+        self._left_at = 0.0
+        self._has_keeper = False
+        self.closed = threading.Event()
+
+    def join(
+        self,
+        names: frozenset[str],
+        is_alive: Callable[[], bool] = lambda: True,
+        *,
+        is_optional: bool = False,
+    ) -> Ticket:
+        """Return a new ticket at the end of the queue."""
+        with self._lock:
+            ticket = Ticket(self._issued.stop, names, is_alive, is_optional)
+            ticket.wakeup.set_running_or_notify_cancel()  # a wait that ends must not cancel it
+            self._issued = range(self._issued.start, ticket.id + 1)
+            self._tickets[ticket.id] = _all_tickets[ticket.id] = ticket
+            return ticket
+
+    def __contains__(self, ticket: Ticket) -> bool:
+        return ticket.id in self._tickets
+
+    def tickets(self) -> list[Ticket]:
+        """Return all that have a lock or wait for one."""
+        with self._lock:
+            return [*self._tickets.values()]
+
+    def before(self, ticket: Ticket) -> list[Ticket]:
+        """Return the earlier tickets that are in the way of this one."""
+        names = tickets.in_the_way(ticket.names)
+        return [e for e in self.tickets() if e.id < ticket.id and not names.isdisjoint(e.names)]
+
+    def count(self, names: frozenset[str]) -> int:
+        """Return how many tickets have any of these names."""
+        return sum(not names.isdisjoint(each.names) for each in self.tickets())
+
+    def leave(self, ticket: Ticket, *, is_deleted: bool = False) -> None:
+        """Remove a ticket, and wake those whose turn it is. Unless it `is_deleted`, the server still has it."""
+        with self._lock:
+            if self._tickets.pop(ticket.id, None) is None:
+                return
+            _all_tickets.pop(ticket.id, None)
+            self.has_forgotten |= not is_deleted
+            self._left_at = monotonic()
+            taken: set[str] = set()
+            for each in self.tickets():
+                if taken.isdisjoint(tickets.in_the_way(each.names)) and not each.wakeup.done():
+                    each.wakeup.set_result(None)
+                taken |= each.names
+
+    def forget(self) -> Item:
+        """Return the statement that deletes all tickets that have left. If it fails, set `has_forgotten`."""
+        with self._lock:
+            self.has_forgotten = False
+            return tickets.forget(self._issued, self._tickets)
+
+    def claim_keeper(self) -> bool:
+        """Return whether the caller has to start the keeper. Only one caller gets True until it retires."""
+        with self._lock:
+            had_keeper, self._has_keeper = self._has_keeper, True
+            return not had_keeper
+
+    def retire_keeper(self, idle_seconds: float | None) -> bool:
+        """Return whether the keeper has to end: nobody has had a lock for so long. With None it ends anyway."""
+        with self._lock:
+            if idle_seconds is None or (
+                not self._tickets and monotonic() - self._left_at > idle_seconds
+            ):
+                self._has_keeper = False
+            return not self._has_keeper

@@ -1,0 +1,432 @@
+"""The state of a connection, the options of a call, and how statements are sent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from time import monotonic, perf_counter
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
+from pyrqlite._database.group_commit import Alike
+from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
+from pyrqlite._database.state.outcome import Outcome as Outcome
+from pyrqlite._database.state.read_your_writes import OwnWrites
+from pyrqlite._database.state.server_versions import list_versions
+from pyrqlite._database.state.transaction_mode import Mode
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
+from pyrqlite._logging import logger
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
+from pyrqlite._protocol.error_mapping import is_sqlite_error
+from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
+from pyrqlite._protocol.spool import Spool, SpooledItem
+from pyrqlite._transport.sans_io import (
+    Flow,
+    Parameters,
+    Part,
+    Request,
+    RequestKind,
+    Response,
+    target_of,
+)
+from pyrqlite.errors import InterfaceError, InternalError, OperationalError
+from pyrqlite.options import LEVELS, Options, check_timeout, duration, suggest
+
+if TYPE_CHECKING:
+    from pyrqlite._cluster.dns_pinning import Names
+
+DEFAULT: Any = object()
+# Returns what the statements of a request add to a group.
+Share = Callable[[Sequence[Item]], Part]
+_READ = RequestKind.READ
+_WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
+_KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
+
+
+class StatementOptions(TypedDict, total=False):
+    """How one statement is sent, in place of what the connection says."""
+
+    level: str | None
+    freshness: str | float | None
+    freshness_strict: bool
+    at_least: int | None
+    timeout: float | None
+    freeze: bool
+    queue: bool
+    wait: bool
+
+
+@dataclass(frozen=True)
+class CallOptions:
+    """How one statement is sent: the options of the connection, the cursor and the call."""
+
+    level: str | None = None
+    freshness: str | float | None = None
+    freshness_strict: bool = False
+    at_least: int | None = None
+    timeout: float | None = None
+    queue: bool = False
+    wait: bool = False
+    freeze: bool = True
+    # If not 0, the result is a stream, with at most so many rows in a batch.
+    batch_rows: int = 0
+    # The server has to turn foreign keys off for this write, or recursive triggers on.
+    has_keys_off: bool = False
+    has_recursion: bool = False
+    read_endpoint: Endpoint = field(default=QUERY, init=False)
+    read_kind: RequestKind = field(default=RequestKind.READ, init=False)
+    # Whether the file of a local node may answer.
+    allows_local: bool = field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        check_timeout("timeout", self.timeout)
+        if not isinstance(self.at_least, (int, type(None))):
+            raise InterfaceError(
+                f"at_least={self.at_least!r} is not a number of last_write(): pass the int that it returned"
+            )
+        kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
+        object.__setattr__(self, "read_kind", kind)
+        object.__setattr__(self, "read_endpoint", self._read_endpoint())
+        allows_local = (self.level or "none").lower() == "none" and self.freshness is None
+        object.__setattr__(self, "allows_local", allows_local and not self.batch_rows)
+
+    def _read_endpoint(self) -> Endpoint:
+        level = None if self.level is None else self.level.lower()
+        if level is not None and level not in LEVELS:
+            raise InterfaceError(f"level {self.level!r} is none of {', '.join(LEVELS)}")
+        freshness = None if self.freshness is None else duration(self.freshness)
+        if self.freshness_strict and freshness is None:
+            raise InterfaceError("freshness_strict needs freshness")
+        return QUERY._replace(
+            level=level, freshness=freshness, is_strict=bool(self.freshness_strict)
+        )
+
+    def replace(self, **changes: Any) -> CallOptions:
+        """Return these options with the changes that are not DEFAULT."""
+        for value in changes.values():
+            if value is not DEFAULT:
+                break
+        else:
+            return self
+        changes = {name: value for name, value in changes.items() if value is not DEFAULT}
+        try:
+            return replace(self, **changes)
+        except TypeError:
+            _check_names(changes)
+            raise
+
+
+def _check_names(names: Iterable[str]) -> None:
+    """Raise TypeError if a keyword of a cursor or a statement is not one of their options."""
+    known = StatementOptions.__annotations__
+    for name in names:
+        if name in known:
+            continue
+        if name in Options.__dataclass_fields__:
+            raise TypeError(f"a statement has no option {name!r}: give it to connect()") from None
+        raise TypeError(f"a statement has no option {name!r}. {suggest(name, known)}") from None
+
+
+_cached_call_options = lru_cache(32, typed=True)(CallOptions)
+
+
+def call_options(options: Options) -> CallOptions:
+    """Return the options of a connection for its calls."""
+    return _cached_call_options(
+        options.level,
+        options.freshness,
+        options.freshness_strict,
+        options.at_least,
+        options.timeout,
+        freeze=options.freeze,
+    )
+
+
+class PendingWrite(NamedTuple):
+    """A write whose answer has not come yet, with its idempotency key if it has one."""
+
+    key: IdempotencyKey | None
+    timeout: float | None
+
+
+# The writes of the running call. A signal may interrupt it at any point until it has returned, so they stay here
+# until the next call of the same thread or task begins.
+pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
+
+
+@dataclass(slots=True)
+class Session:
+    """What a connection works with: the shared database, its options, and its own state."""
+
+    database: Database
+    cluster: Cluster
+    options: Options
+    state: ConnectionState
+    mode: Mode
+    # Whether the connection can still end a transaction. Any thread may call it; it does not keep the connection.
+    is_alive: Callable[[], bool] = lambda: True
+    # Makes sure that the locks of this process are kept between calls: see `_lease_renewal.py`.
+    start_keeper: Callable[[Session], None] = lambda _: None
+    # The same for the freshness of a local file: see `_replica/poller.py`.
+    start_poller: Callable[[Session], None] = lambda _: None
+    # The connection is one of `pyrqlite.sqlite3` or of `sqlite+rqlite://`, in any mode.
+    has_sqlite3_interface: bool = False
+    # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
+    has_text_factory: bool = False
+    # How many pipeline blocks are open.
+    pipelines: int = 0
+    # One of them is a `migration` block.
+    is_migrating: bool = False
+    # The last transaction had a conflict. The next one reads at the leader.
+    has_conflicted: bool = False
+    # One of its writes failed at the commit. The next one asks the server, so that it gets the real error.
+    has_failed_write: bool = False
+    # What other clients compete for. The next transaction locks it first.
+    contended_names: frozenset[str] = frozenset()
+    # The writes of interrupted calls, whose outcome has not been reported yet.
+    interrupted_writes: list[PendingWrite] = field(default_factory=list)
+    # The addresses of the cluster that the last call has used, if its name is followed.
+    names: Names | None = None
+    # A replica answers only after a poll that has begun after this time, by monotonic().
+    polled_after: float = 0.0
+
+    def see_writes(self, *, of_machine: bool) -> None:
+        """Have a replica show all writes so far: of anybody, or of the processes of this machine.
+
+        It is for the start of a unit of work. Before each read it would leave nothing of the gain.
+        """
+        local = self.database.local
+        if local is not None and local.may_lack_writes(of_machine=of_machine):
+            self.polled_after = monotonic()
+
+    @property
+    def is_pipelined(self) -> bool:
+        """Whether a pipeline block is open, in which writes have no results."""
+        return self.pipelines > 0
+
+
+def lock_timeout(session: Session) -> float | None:
+    """Return how many seconds the connection waits for a lock."""
+    for seconds in (session.state.lock_timeout, session.options.lock_timeout):
+        if seconds is not None:
+            return seconds
+    return session.options.timeout
+
+
+def send_statements(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
+    share: Share | None = None,
+    needs_own_writes: bool = True,
+) -> Flow[Answer]:
+    """Send statements and return the answer. That of the leader has all that this process has written.
+
+    With `share`, they may go in one request with those of other threads or tasks.
+    Raises the error of the request as a whole; those of statements are in their results.
+    """
+    cluster, database = session.cluster, session.database
+    own, capabilities = database.own_writes, database.capabilities
+    if capabilities.may_improve and kind.repeatable and monotonic() >= capabilities.next_listing:
+        yield from list_versions(database)
+    confirmed, sent_at = None, perf_counter()
+    is_weak = kind is _READ and endpoint.level in (None, "weak")
+    if is_weak and needs_own_writes and own is not None:
+        confirmed = own.trusted(cluster.failed_at, sent_at)
+        if confirmed is None and own.has_any:
+            return (yield from _read_own_writes(session, own, endpoint, items, timeout, share))
+    request = _request_of(session, endpoint, items, timeout, kind, share)
+    try:
+        response = yield from send_request(cluster, request)
+    except OperationalError as error:
+        strong = _endpoint_after(error, endpoint)
+        return (yield from send_statements(session, strong, items, timeout, kind, share, False))
+    version = response.headers.get("x-rqlite-version", "") or ""
+    if version not in capabilities.headers:
+        capabilities.read_header(version)
+    if (
+        not capabilities.has_linearizable_reads
+        and kind.repeatable
+        and (request.parameters.get("level") == "linearizable" or not capabilities.is_supported)
+    ):
+        # Only this answer has shown that the node is old. It has read at the level weak.
+        return (yield from send_statements(session, endpoint, items, timeout, kind, None, False))
+    answer = _answer_in(response, request, items)
+    if cluster.nodes.proxy is None:
+        answer.server = response.node, response.headers.get("x-rqlite-served-by", "")
+    else:
+        yield from _check_leader(session, request, response, items)
+    if own is None:
+        return answer
+    if confirmed is not None:
+        if answer.server != confirmed.server or cluster.failed_at >= confirmed.at:
+            return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
+    elif kind in _WRITES and not endpoint.is_queued:
+        own.record_write(answer.server, sent_at, version_table.written_time(items, answer.results))
+    return answer
+
+
+def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:
+    """Return the level strong if a linearizable read has waited in vain for the log. Raises any other error.
+
+    After a node has joined or left, rqlite waits for the next entry of the log. A read at the level strong is one.
+    """
+    if endpoint.level != "linearizable" or "timeout waiting for fsm" not in str(error):
+        raise error
+    return endpoint._replace(level="strong")
+
+
+def _check_leader(
+    session: Session, request: Request, response: Response, items: Sequence[Item]
+) -> Flow[None]:
+    """Ask a new leader for its SQLite. A forwarded answer has the version of the node that has forwarded it."""
+    capabilities = session.database.capabilities
+    leader = response.headers.get("x-rqlite-served-by", "")
+    is_read = request.kind.led and request.kind.repeatable and request.path != EXECUTE.path
+    if not (is_read and leader) or leader in capabilities.leaders:
+        return
+    if CAPABILITIES_QUERY in items:
+        capabilities.leaders.add(leader)
+    elif capabilities.has_exact_json_reals:
+        answer = yield from send_query(session, [CAPABILITIES_QUERY])
+        capabilities.record_result(answer.results[0])
+
+
+def _request_of(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    kind: RequestKind,
+    share: Share | None,
+) -> Request:
+    """Return the request with these statements. Raises NotSupportedError if the server is too old."""
+    capabilities = session.database.capabilities
+    if not capabilities.has_linearizable_reads:
+        if not capabilities.is_supported:
+            raise capabilities.too_old()
+        if endpoint.level == "linearizable":
+            endpoint = endpoint._replace(level="strong")
+    path, parameters, target = _url_of(endpoint, kind.led)
+    body = dumps(items)
+    request = Request("POST", path, body, kind, timeout, parameters, kind.led, target)
+    if share is not None:
+        request.part = share(items)
+    if kind.repeatable:  # the answer to a write is never spooled
+        for each in items:
+            if type(each) is SpooledItem:
+                request.download = Spool()
+                break
+    if session.cluster.log_values:
+        logger.debug("POST %s: %s", target, body.decode())
+    return request
+
+
+@lru_cache(64)
+def _url_of(endpoint: Endpoint, wants_redirect: bool) -> tuple[str, Parameters, str]:
+    """Return the path, the parameters and the target of requests to an endpoint."""
+    parameters = parameters_of(endpoint)
+    return endpoint.path, parameters, target_of(endpoint.path, parameters, wants_redirect)
+
+
+def _answer_in(response: Response, request: Request, items: Sequence[Item]) -> Answer:
+    """Return the answer in a response. Raises the error of the request as a whole."""
+    try:
+        answer = parse_answer(response.body)
+    except InternalError as error:
+        if request.kind.repeatable:
+            error.node = str(response.node)
+            error.attempts = (attempt_at(response.node, str(error)),)
+            raise
+        raise unknown_outcome(response.node, str(error)) from error
+    if answer.error is not None:
+        if request.kind.repeatable or is_sqlite_error(answer.error):
+            raise request_error_at(response.node, answer.error)
+        raise unknown_outcome(response.node, f"200 {answer.error}")
+    results = answer.results
+    if len(results) != len(items) and not (first_error(results) or "queue" in request.parameters):
+        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
+    if request.download is not None and isinstance(request.download, Spool):
+        request.download.restore(items, results)
+    return answer
+
+
+def _read_own_writes(
+    session: Session,
+    own: OwnWrites,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    share: Share | None,
+) -> Flow[Answer]:
+    """Read at the level weak, with the clock; at a higher level if that may lack a write of this process."""
+    cluster = session.cluster
+    confirmed, sent_at = own.confirmation(), perf_counter()
+    if confirmed is not None and cluster.failed_at < confirmed.at:
+        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
+        is_current = own.check(confirmed, sent_at, clock)
+        if is_current and answer.server == confirmed.server and cluster.failed_at < confirmed.at:
+            return answer
+    return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
+
+
+def _read_confirming(
+    session: Session,
+    own: OwnWrites,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    share: Share | None,
+) -> Flow[Answer]:
+    """Read at a level at which the server has applied the complete log, and trust that server from now on."""
+    sent_at = perf_counter()
+    endpoint = endpoint._replace(level="linearizable")
+    answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
+    own.confirm(answer.server, sent_at, clock)
+    return answer
+
+
+def _read_with_clock(
+    session: Session,
+    endpoint: Endpoint,
+    items: Sequence[Item],
+    timeout: float | None,
+    share: Share | None,
+) -> Flow[tuple[Answer, int]]:
+    """Return the answer to queries, and the clock of the server's version table."""
+    with_time = [version_table.TIME, *items]
+    answer = yield from send_statements(session, endpoint, with_time, timeout, _READ, share, False)
+    return answer, version_table.time_in(answer.results.pop(0))
+
+
+def shared_if_alike(session: Session, *kind: Hashable) -> Share | None:
+    """Return how one request serves all with this kind and time-out; None for a server in this process."""
+    if session.options.is_embedded:
+        return None
+    return lambda _: Alike(session.database.clock, session.options.timeout, *kind)
+
+
+def send_query(
+    session: Session, items: Sequence[Item], level: str = "weak", share: Share | None = None
+) -> Flow[Answer]:
+    """Ask the leader for the rows of these queries, in one snapshot."""
+    endpoint = query_endpoint(level, len(items) > 1)
+    return send_statements(
+        session, endpoint, items, session.options.timeout, RequestKind.READ, share
+    )
+
+
+def send_repeatable(
+    session: Session, items: Sequence[Item], endpoint: Endpoint = EXECUTE
+) -> Flow[Answer]:
+    """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost."""
+    timeout = session.options.timeout
+    return send_statements(session, endpoint, items, timeout, RequestKind.REPEATABLE_WRITE)

@@ -1,0 +1,1 @@
+"""The driver's tables and triggers on the server, and the SQL for them."""

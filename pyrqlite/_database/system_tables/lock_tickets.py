@@ -1,0 +1,156 @@
+"""The statements for the queue of locks. A lock only says who goes first; a commit is validated all the same.
+
+A ticket has a number, names, and a counter of beats. It has its lock when no ticket with a lower number is in its
+way. Its process raises the counter while it lives, and waiters delete a ticket whose counter stands still.
+
+The lock of the whole database also stops writers that have asked for no lock. The *gate*, a row of the version
+table, counts its tickets, and each write checks that row. So these tickets must be the same on all nodes: no
+statement that a node may refuse decides about them (`leave`).
+
+The lock of the database includes all rows. But a ticket that closes the gate never waits for the locks of rows,
+since their commits would wait for it. If it finds any, it leaves, and comes again after a ticket for `ALL_ROWS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pyrqlite._database.system_tables.version_table import FAIL_AS_LOCKED, GATE
+from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
+from pyrqlite._protocol.messages import Item, dumps
+from pyrqlite._sql.identifiers import fold
+
+WHOLE_DATABASE = frozenset("*")
+# Of a write that the gate has refused. Such tickets wait only for the whole database, and do not close the gate.
+# Else each writer would make the next one take a ticket, for good.
+ONE_WRITE = frozenset("+")
+# The first ticket of a transaction for rows has this name too. Any number of tickets can have it at once.
+SOME_ROWS = frozenset("%")
+ALL_ROWS = frozenset("&")
+# A ticket with any other name waits for those with the same.
+_WAITS_FOR = {"*": "*+", "+": "*", "%": "*&", "&": "%"}
+_NAMED = "lock "
+# So many numbers stay free before a ticket for all rows, for those that pass it.
+_GAP = 1_000_000
+
+_IN = "IN (SELECT value FROM temp.json_each(?))"
+_CLOSES_GATE = "name = '*' AND NOT is_leaving"
+# It has to follow each statement that adds or removes a ticket for the whole database.
+SET_GATE = f"REPLACE INTO {VERSIONS} SELECT '{GATE}', count(*) FROM {QUEUE} WHERE {_CLOSES_GATE}"
+
+
+def named_lock(name: str) -> frozenset[str]:
+    """Return the name of a lock that the application has named."""
+    return frozenset({_NAMED + fold(name)})
+
+
+def are_rows(names: frozenset[str]) -> bool:
+    """Return whether a ticket with these names locks rows."""
+    return any(name not in _WAITS_FOR and not name.startswith(_NAMED) for name in names)
+
+
+def in_the_way(names: frozenset[str]) -> frozenset[str]:
+    """Return the names of the tickets for which a ticket with these names waits."""
+    return frozenset(other for name in names for other in _WAITS_FOR.get(name, [name]))
+
+
+def waiting_for(names: frozenset[str]) -> frozenset[str]:
+    """Return the names of the tickets that wait for a ticket with these names."""
+    return frozenset(
+        each for each in {*names, *_WAITS_FOR} if in_the_way(frozenset([each])) & names
+    )
+
+
+def order(names: frozenset[str]) -> list[tuple[bool, bool, str]]:
+    """Return sorted keys for these names. Transactions that all lock in this order cannot wait in a circle.
+
+    The database is last, since each commit may have to wait for it. Rows come after the names of the application,
+    since any row may have to wait for any other, by way of `ALL_ROWS`.
+    """
+    return sorted((name in ("*", "+"), not name.startswith(_NAMED), name) for name in names)
+
+
+def _array(values: Iterable[str] | Iterable[int]) -> str:
+    return dumps(sorted(values)).decode()
+
+
+def take(ticket: int, names: Iterable[str], *, passes: bool = False) -> Item:
+    """Return the statement that puts a ticket at the end of the queue, unless it is there.
+
+    With `passes`, the queue ends before the first ticket for all rows.
+    """
+    first = f"(SELECT min(number) FROM {QUEUE} WHERE name = '&')"
+    where = f" WHERE coalesce(number < {first}, 1)" if passes else ""
+    step = _GAP if names == ALL_ROWS else 1
+    last = f"(SELECT coalesce(max(number), 0) + {step} FROM {QUEUE}{where})"
+    text = f"INSERT OR IGNORE INTO {QUEUE} SELECT ?, value, {last}, 0, 0 FROM temp.json_each(?)"
+    return [text, ticket, _array(names)]
+
+
+def ahead(ticket: int, names: frozenset[str]) -> Item:
+    """Return the query for the ids and counters of this ticket and of those that it waits for, in their order."""
+    own = f"(SELECT number FROM {QUEUE} WHERE ticket = ?)"
+    text = (
+        f"SELECT DISTINCT ticket, beats FROM {QUEUE} "
+        f"WHERE ticket = ? OR name {_IN} AND (is_leaving OR number < {own}) ORDER BY number"
+    )
+    return [text, ticket, _array(in_the_way(names)), ticket]
+
+
+def others_with(names: Iterable[str], own: Iterable[int]) -> Item:
+    """Return a query that has a row if other tickets than the `own` ones have any of these names."""
+    text = f"SELECT 1 FROM {QUEUE} WHERE name {_IN} AND ticket NOT {_IN} LIMIT 1"
+    return [text, _array(names), _array(own)]
+
+
+def count_waiting(names: Iterable[str]) -> Item:
+    """Return a statement that changes nothing, and whose count is the number of tickets for these names."""
+    asked = sorted(names)
+    marks = ",".join("?" * len(asked))
+    return [f"UPDATE {QUEUE} SET beats = beats WHERE name IN ({marks})", *asked]
+
+
+def beat(tickets: Iterable[int]) -> Item:
+    """Return the statement that shows that the process of these tickets lives."""
+    return [f"UPDATE {QUEUE} SET beats = beats + 1 WHERE ticket {_IN}", _array(tickets)]
+
+
+def evict(ticket: int, beats: int) -> Item:
+    """Return the statement that deletes a ticket, unless a beat was waiting in the Raft log meanwhile."""
+    return [f"DELETE FROM {QUEUE} WHERE ticket = ? AND beats = ?", ticket, beats]
+
+
+def release(tickets: Iterable[int]) -> Item:
+    """Return the statement that deletes these tickets."""
+    found = sorted(tickets)
+    return [f"DELETE FROM {QUEUE} WHERE ticket IN ({','.join('?' * len(found))})", *found]
+
+
+def forget(issued: range, living: Iterable[int]) -> Item:
+    """Return the statement that deletes the tickets that a process has issued, except for the living ones."""
+    text = f"DELETE FROM {QUEUE} WHERE ticket >= ? AND ticket < ? AND ticket NOT {_IN}"
+    return [text, issued.start, issued.stop, _array(living)]
+
+
+def leave(ticket: int) -> list[Item]:
+    """Return what a write with a ticket for the database sends in place of the check of the gate.
+
+    It fails if another ticket has the database. Else this one stops to count, and that stays even if the write
+    fails: a node that refuses the write must not keep the gate closed, and drop all later writes. Waiters go on
+    only when the write has deleted the ticket, so that they read what it has written.
+    """
+    own = f"SELECT 1 FROM {QUEUE} WHERE ticket = ? AND NOT is_leaving AND number <= other.number"
+    return [
+        [
+            f"SELECT {FAIL_AS_LOCKED} FROM {QUEUE} AS other WHERE {_CLOSES_GATE} AND NOT EXISTS ({own})",
+            ticket,
+        ],
+        [f"UPDATE {QUEUE} SET is_leaving = 1 WHERE ticket = ?", ticket],
+        SET_GATE,
+    ]
+
+
+def come_back(ticket: int, names: frozenset[str]) -> Item:
+    """Return the statement that puts a ticket first again, after the leader has refused its write."""
+    first = f"(SELECT coalesce(min(number), 0) - 1 FROM {QUEUE})"
+    return [f"REPLACE INTO {QUEUE} VALUES (?, ?, {first}, 0, 0)", ticket, *names]

@@ -1,0 +1,190 @@
+"""Which tables are tracked, and the statements that give exactly these their triggers.
+
+A migration that rebuilds a table drops its triggers. So the version table has a row for each tracked name. `track`
+and `untrack` change only these rows. Each load of the schema compares them with the triggers, and renews those.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables.capture_triggers import (
+    STAMP,
+    Triggers,
+    add_versions,
+    drop,
+    has_log,
+    is_intact,
+    key_columns,
+    log_triggers,
+    logged_table,
+    triggers_of,
+)
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS, create
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+
+_ROW = f"{INTERNAL_PREFIX}tracked "
+_IS_ROW = f"name GLOB '{_ROW}*'"
+# No table that can be tracked has this name.
+_ALL = f"{INTERNAL_PREFIX}all"
+# The states of a name. LOGGED says that readers may have rows of a table with exactly this name.
+_UNTRACKED, _WANTED, _LOGGED = -1, 0, 1
+_NAMES = f"json_group_object(substr(name, {len(_ROW) + 1}), n) FROM {VERSIONS} WHERE {_IS_ROW}"
+CLOCK_AND_NAMES = f"{version_table.TIME}, {_NAMES}"
+
+
+@dataclass(frozen=True)
+class TrackedNames:
+    """The rows of the version table that say what is tracked."""
+
+    text: str = "{}"
+
+    @classmethod
+    def read(cls, result: Result) -> TrackedNames:
+        """Return the names in the result of CLOCK_AND_NAMES; none if there is no version table yet."""
+        return cls() if result.error is not None else cls(result.values[0][1])
+
+    @cached_property
+    def states(self) -> dict[str, int]:
+        """The state of each name, as it is spelled."""
+        return dict(json.loads(self.text))
+
+    @cached_property
+    def _folded(self) -> dict[str, int]:
+        return {fold(name): state for name, state in self.states.items()}
+
+    @property
+    def has_all(self) -> bool:
+        """Whether new tables are tracked."""
+        return _ALL in self.states
+
+    @property
+    def has_any(self) -> bool:
+        """Whether any name is tracked."""
+        return any(state != _UNTRACKED for state in self.states.values())
+
+    def includes(self, name: str, schema: Schema) -> bool:
+        """Return whether a folded name is tracked.
+
+        After a rename both names are: some migrations move the old table away, and then make the new one.
+        """
+        if name in self._folded:
+            return self._folded[name] != _UNTRACKED
+        return self.has_all or name in schema.tracked
+
+
+def track(table: str | None) -> list[Item]:
+    """Return the statements that make a name tracked; for None, all names."""
+    return [
+        f"DELETE FROM {VERSIONS} WHERE {_rows_of(table)} AND n = {_UNTRACKED}",
+        f"INSERT OR IGNORE INTO {VERSIONS} VALUES ({_row(_ALL if table is None else table)}, {_WANTED})",
+    ]
+
+
+def untrack(table: str | None) -> list[Item]:
+    """Return the statements that make a name untracked; for None, all names."""
+    return [
+        f"UPDATE {VERSIONS} SET n = {_UNTRACKED} WHERE {_rows_of(table)}",
+        _forget(_ALL) if table is None else _set_state(table, _UNTRACKED),
+    ]
+
+
+def _row(name: str) -> str:
+    return quote_text(_ROW + name)
+
+
+def _rows_of(table: str | None) -> str:
+    return _IS_ROW if table is None else f"name = {_row(table)} COLLATE NOCASE"
+
+
+def _set_state(name: str, state: int) -> str:
+    return f"REPLACE INTO {VERSIONS} VALUES ({_row(name)}, {state})"
+
+
+def _forget(name: str) -> str:
+    return f"DELETE FROM {VERSIONS} WHERE name = {_row(name)}"
+
+
+def log_resets(tables: Iterable[str]) -> list[Item]:
+    """Return the statements that tell readers to read these tables anew. The names are spelled as in the schema."""
+    append = f"INSERT INTO {CHANGES} (stamp, name, reset)"
+    return [
+        f"{append} VALUES ({STAMP}, {quote_text(fold(name))}, {quote_text(name)})"
+        for name in tables
+    ]
+
+
+def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
+    """Return the statements that bring the log and the triggers up to date; none if they are.
+
+    They fail if the schema or the names have changed: SQLite accepts a trigger for an old definition, and then
+    refuses every write.
+    """
+    if not (names.has_any or schema.tracked):
+        return []
+    wanted = {
+        name: table
+        for name, table in sorted(schema.tables.items())
+        if names.includes(name, schema) and triggers_of(table)
+    }
+    unwanted = sorted(schema.tracked.keys() - wanted.keys() - {CHANGES})
+    is_log_intact = has_log(schema)
+    outdated = {
+        name: table
+        for name, table in wanted.items()
+        if not (is_log_intact and is_intact(schema, name))
+        or names.states.get(table.name) != _LOGGED
+    }
+    present = {table.name for table in wanted.values()}
+    gone = [
+        name for name, state in names.states.items() if state == _LOGGED and name not in present
+    ]
+    items: list[Item] = [
+        drop(each) for name in (*unwanted, *outdated) for each in schema.tracked.get(name, ())
+    ]
+    items += (_set_state(name, _WANTED) for name in gone)
+    if wanted or names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted):
+        key_length = max((len(logged_table(each).key) for each in outdated.values()), default=1)
+        items += _prepare_log(schema, key_length)
+        for name, table in outdated.items():
+            items += [
+                *_create(triggers_of(table)),
+                add_versions(name),
+                _set_state(table.name, _LOGGED),
+            ]
+        # Changes may be missing from the log, and DDL changes rows without a trigger.
+        stopped = [schema.objects[name][0].name for name in unwanted]
+        items += log_resets([*gone, *stopped, *(table.name for table in outdated.values())])
+    elif CHANGES in schema.tables:
+        items.append(f"DROP TABLE {CHANGES}")
+    if not items:
+        return []
+    definitions = fingerprint(schema, frozenset([*unwanted, *outdated, CHANGES]))
+    differs = f"{definitions.differs} OR (SELECT {_NAMES}) != ?"
+    expected = Fingerprint(differs, (*definitions.values, names.text))
+    return [version_table.assert_schema(expected), *items]
+
+
+def _prepare_log(schema: Schema, key_length: int) -> Iterator[str]:
+    """Yield the statements that make the log, its triggers, and its columns for a key of this length."""
+    log = schema.tables.get(CHANGES)
+    if log is None:
+        yield create(CHANGES)
+    for column in key_columns(key_length)[1:]:
+        if log is None or log.column(column) is None:
+            yield f"ALTER TABLE {CHANGES} ADD COLUMN {column}"
+    if not has_log(schema):
+        yield from map(drop, schema.tracked.get(CHANGES, ()))
+        yield f"INSERT INTO {CHANGES} (stamp, name) VALUES ({STAMP}, '{CHANGES}')"  # a position needs a row
+        yield from _create(log_triggers())
+
+
+def _create(triggers: Triggers) -> Sequence[str]:
+    return [f"CREATE TRIGGER {quote_name(name)} {sql}" for name, sql in triggers.items()]

@@ -1,0 +1,378 @@
+"""The version table: a clock, and for each region (`_plan/conflicts/regions.py`) the time of its last change, its version.
+
+Every write of the driver moves the clock, and gives the new time to the regions of its write set. A commit sends
+the read set of its transaction, with the versions that it has seen; it fails if one of them is newer now.
+
+A trigger or CHECK that reads a clock may refuse a write on one node, or at a replay, and accept it on another. Such
+a node must not refuse later commits too. So a commit only asks whether a time is newer, never whether it is equal.
+And the times are those of the clients' clocks: if each write added one, a node with one write more would be ahead.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
+from typing import Any
+
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._plan.conflicts.regions import (
+    ANYTHING,
+    BUCKET_MASK,
+    EVERYTHING,
+    SCHEMA,
+    Partition,
+    Region,
+    key_prefix,
+    partition_range,
+)
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._protocol.messages import Item, Result, dumps, item, loads
+from pyrqlite._sql.minify import one_line
+
+# Two rows that are not parts of the database.
+_CLOCK_NAME = ANYTHING
+GATE = Region(
+    "="
+)  # how many tickets lock the whole database or wait for that: see `_database/system_tables/lock_tickets.py`
+# rqlite begins transactions with a plain BEGIN. If a SELECT comes first, the transaction fails on a node where
+# another process reads the database file at that moment, and this node never applies it. A write takes the lock
+# first.
+TAKE_LOCK = f"DELETE FROM {VERSIONS} WHERE 0"
+TIME = f"SELECT (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') AS n"
+CLOCK = f"{TIME}, schema_version FROM pragma_schema_version"
+# The same without the time. It needs no version table.
+SCHEMA_VERSION = "SELECT NULL, schema_version FROM pragma_schema_version"
+# A random number that the database keeps under this name. It tells files of other clusters from those of this one.
+DATABASE = "database"
+DATABASE_AND_CLOCK = (
+    f"SELECT coalesce((SELECT n FROM {VERSIONS} WHERE name = '{DATABASE}'), 0), "
+    f"coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}'), 0)"
+)
+
+
+def _note_template(write_set: str) -> str:
+    """Return the statement of `check_and_record`. `write_set` is an expression for a JSON array of regions.
+
+    To compile it is most of the server's work for a small write, so it is one short statement.
+    """
+    return one_line(f"""
+        REPLACE INTO {VERSIONS}
+        SELECT value, (
+            -- The new version is the client's time, ?1, unless the clock is ahead of that.
+            SELECT max(?1, 1 + coalesce(max(iif(
+                v.n > seen.value,
+                -- A conflict. A path without $ is an error, which rolls the request back.
+                json_extract('{{}}', '{_ERROR_TAG}' || key),
+                v.n
+            )), 0))
+            -- The read set and the clock. With `temp.`, json_each cannot be a table of the user.
+            FROM temp.json_each(?3) AS seen
+            -- CROSS makes SQLite look up each region, and not scan the table.
+            CROSS JOIN {VERSIONS} AS v ON v.name = key
+        )
+        FROM temp.json_each({write_set})
+    """)
+
+
+_ERROR_TAG = "pyrqlite:"
+_SCHEMA_ERRORS = (f"{_ERROR_TAG}definitions'", f"{_ERROR_TAG}{SCHEMA}'")
+_NOTE = _note_template("?2")
+# ?4 is the prefix of the table's partition by key. The region of the new row is appended to the write set.
+_NOTE_INSERTED = _note_template(
+    f"json_insert(?2, '$[#]', ?4 || (last_insert_rowid() & {BUCKET_MASK}))"
+)
+_ASSERT_NOT_NEWER = one_line(f"""
+    SELECT json_extract('{{}}', 'newer') FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name = key WHERE n > value
+""")
+# The note of a write that has read nothing, if a group asserts the rest. It compiles in two thirds of the time.
+# The watermark before it makes sure that there is a clock.
+_SHORT_NOTE = f"REPLACE INTO {VERSIONS} SELECT column1, (SELECT max(?1, n + 1) FROM {VERSIONS} WHERE name = '')"
+_MOST_SHORT_REGIONS = 16
+_NEVER = 1 << 62  # no version is newer
+_BEGIN = one_line(f"""
+    INSERT INTO {VERSIONS}
+    SELECT value, ? FROM temp.json_each(?)
+    -- Another client may have made the table first.
+    WHERE NOT EXISTS (SELECT 1 FROM {VERSIONS})
+""")
+_CHANGED_WITH_SCHEMA = one_line(f"""
+    REPLACE INTO {VERSIONS}
+    SELECT '{EVERYTHING}', (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}')
+    -- One row if the write set was found with an old schema, else none.
+    FROM {VERSIONS} WHERE name = '{SCHEMA}' AND n > ?
+""")
+# Their placeholders have no numbers, so that they can follow those of another query.
+_CHANGED_REGIONS = (
+    f"SELECT name, n FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name = value WHERE n > ?"
+)
+_CHANGED_PARTITIONS = one_line(f"""
+    SELECT name, n FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name BETWEEN key AND value
+    -- If the clock has not moved, SQLite looks at no range.
+    WHERE (SELECT n FROM {VERSIONS} WHERE name = '{_CLOCK_NAME}') > ? AND n > ?
+""")
+_DELETED_SINCE = one_line(f"""
+    SELECT count(*) FROM {VERSIONS}
+    WHERE n > coalesce((SELECT n FROM {VERSIONS} WHERE name = ?1), 0) AND (
+        name IN (?2, '{EVERYTHING}')
+        -- The buckets of consecutive keys are consecutive, and wrap around.
+        OR name BETWEEN ?3 AND ?4 AND (substr(name, length(?3) + 1) - ?5) & {BUCKET_MASK} < ?6
+    )
+""")
+# The time of the last request to write, refused or not. Unlike the clock it is the same on all nodes, so only a
+# restore can put it behind a time that a client has seen.
+_WATERMARK = "watermark"
+# The triggers of tracked tables move the clock by one for each row, and not the watermark.
+_MOST_TRACKED_ROWS = 1_000_000
+
+
+def _watermark_template(moves: str) -> str:
+    """Return the statement of `raise_watermark`, for a request that may move the clock by `moves`."""
+    return one_line(f"""
+        INSERT INTO {VERSIONS}
+        -- A SELECT from this table would need a temporary one. For a client that has seen nothing, nothing is new.
+        VALUES ('{_CLOCK_NAME}', ?1 * (?2 > 0)), ('{EVERYTHING}', ?1 * (?2 > 0)), ('{_WATERMARK}', ?1 + {moves})
+        ON CONFLICT DO UPDATE
+        -- The watermark must not fall behind the clock.
+        SET n = max(n, ?1) + iif(name = '{_WATERMARK}', {moves}, 1)
+        WHERE name = '{_WATERMARK}'
+            -- After a restore everything gets a new version.
+            OR coalesce((SELECT n FROM {VERSIONS} WHERE name = '{_WATERMARK}'), 0) < ?2
+    """)
+
+
+# One write may move the clock twice.
+_RAISE_WATERMARK = _watermark_template("2")
+_RAISE_WATERMARK_OF_GROUP = _watermark_template("?3")
+# The row with the token of the last group whose checks have passed.
+_GROUP = "group"
+# Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
+# lock from its start.
+KEEP_SO_FAR = "COMMIT; BEGIN IMMEDIATE"
+FAIL_AS_LOCKED = f"json_extract('{{}}', '{_ERROR_TAG}{GATE}')"
+
+
+class Clock:
+    """The latest time of the version table that this process knows."""
+
+    _lock: Any
+
+    def __init__(self) -> None:
+        self.latest = 0
+        # A time to which this process has raised the watermark.
+        self.watermark = 0
+        # The time of the last write that this process has sent. It may have been refused.
+        self.last_sent = 0
+        # Some name is tracked, so triggers may move the clock.
+        self.has_tracking = False
+        with_lock(self)
+
+    def read(self, result: Result) -> int:
+        """Return the time in the result of CLOCK; 0 if there is no version table yet."""
+        found = time_in(result)
+        self.record(found)
+        return found
+
+    def record(self, time: int) -> None:
+        """Record a time that the version table has reached."""
+        if time > self.latest:
+            with self._lock:
+                self.latest = max(self.latest, time)
+
+    def next(self) -> int:
+        """Return the time for a write, in microseconds: later than all that this process knows."""
+        now = time.time_ns() // 1000
+        return now if now > self.latest else self.latest + 1
+
+
+def check_and_record(
+    written: Collection[Region],
+    asserted: Mapping[Region, int],
+    now: int,
+    inserted: str | None = None,
+    *,
+    waits: bool = True,
+) -> Item:
+    """Return the statement that gives a write set a new version. It fails if a region in `asserted` is newer.
+
+    The time is `now` (of `Clock.next`), or a later one if another client's clock is ahead. `inserted` is a table
+    with a new row whose key SQLite makes: the statement also notes this key, so it has to follow the INSERT. If it
+    `waits`, it fails while the gate is closed.
+    """
+    return note(written, assertion(asserted, waits=waits), now, inserted)
+
+
+def assertion(asserted: Mapping[Region, int], *, waits: bool) -> str:
+    """Return what `check_and_record` asserts, as JSON."""
+    # The statement needs the clock for the new version. It is a conflict only if it was asserted.
+    seen = {_CLOCK_NAME: _NEVER, **asserted}
+    if waits:
+        seen[GATE] = 0
+    return _json_object(seen)
+
+
+@lru_cache(16)
+def schema_assertion(time: int | None, waits: bool) -> str:
+    """Return the `assertion` of a write that rests only on the schema of this time, or on none."""
+    return assertion({} if time is None else {SCHEMA: time}, waits=waits)
+
+
+def note(written: Collection[Region], seen: str, now: int, inserted: str | None) -> Item:
+    """Return `check_and_record` for a finished `assertion`."""
+    write_set = dumps([_CLOCK_NAME, *written]).decode()
+    if inserted is None:
+        return [_NOTE, now, write_set, seen]
+    return [_NOTE_INSERTED, now, write_set, seen, key_prefix(inserted)]
+
+
+def written_time(items: Sequence[Item], results: Sequence[Result]) -> int:
+    """Return the time to which a transaction has moved the clock at least; 0 if it has not."""
+    if results and results[-1].error is None:
+        last = items[-1]
+        if last[0] is _NOTE or last[0] is _NOTE_INSERTED:  # the usual case
+            return int(last[1])
+        for statement, result in zip(reversed(items), reversed(results), strict=False):
+            # With foreign keys off, it stands between other statements, and a request goes on after an error.
+            if _NOTE in statement[0] or _NOTE_INSERTED in statement[0]:
+                return 0 if result.error else int(statement[1])
+    return 0
+
+
+def time_in(result: Result) -> int:
+    """Return the time in the result of TIME or CLOCK; 0 if there is no version table yet."""
+    return 0 if result.error is not None else result.values[0][0] or 0
+
+
+def assert_schema(expected: Fingerprint) -> Item:
+    """Return the statement that fails if definitions have changed. It only reads, so it must follow KEEP_SO_FAR."""
+    fail = f"json_extract('{{}}', '{_ERROR_TAG}definitions')"
+    return [f"SELECT {fail} WHERE {expected.differs}", *expected.values]
+
+
+def is_old_schema(error: str | None) -> bool:
+    """Return whether an `assert_schema` has failed, or a `check_and_record` because of newer DDL."""
+    return error is not None and error.endswith(_SCHEMA_ERRORS)
+
+
+def raise_watermark(clock: Clock) -> list[Any]:
+    """Return the statement that notes a change of everything if the database was restored.
+
+    It belongs in each request that moves the clock, in a transaction that no node can refuse. Else a node that has
+    refused a write would look like one that was restored, and drop the next commit.
+    """
+    seen = clock.latest - (_MOST_TRACKED_ROWS if clock.has_tracking else 0)
+    return [_RAISE_WATERMARK, clock.next(), seen if seen > clock.watermark else clock.watermark]
+
+
+def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
+    """Return `raise_watermark` for so many writes in one request, and their times.
+
+    With one time for all, a node that accepts a member which the leader refuses would give later times to the next.
+    """
+    _, now, seen = raise_watermark(clock)
+    first = max(now, clock.last_sent + 2)
+    times = range(first, first + 2 * count, 2)
+    clock.last_sent = times[-1]
+    return [_RAISE_WATERMARK_OF_GROUP, first, seen, 2 * count], times
+
+
+def note_in_group(statement: Item, now: int) -> tuple[Item | None, list[Any]]:
+    """Return `check_and_record` with another time. No member changes the schema or the gate.
+
+    So if it asserts only these, it is two statements: one that members can share, and a shorter note.
+    """
+    assert isinstance(statement, list)
+    text, _, write_set, seen, *prefix = statement
+    regions = loads(write_set)
+    if len(regions) > _MOST_SHORT_REGIONS or loads(seen).keys() - (_CLOCK_NAME, SCHEMA, GATE):
+        return None, [text, now, write_set, seen, *prefix]
+    rows = "(?)," * (len(regions) + len(prefix) - 1)
+    last = f"(? || (last_insert_rowid() & {BUCKET_MASK}))" if prefix else "(?)"
+    return [_ASSERT_NOT_NEWER, seen], [
+        f"{_SHORT_NOTE} FROM (VALUES {rows}{last})",
+        now,
+        *regions,
+        *prefix,
+    ]
+
+
+def group_token() -> tuple[str, str]:
+    """Return a statement that stores a new token, and one that fails unless the first was committed."""
+    token = -int.from_bytes(os.urandom(7))  # it is never a newer time
+    found = f"SELECT 1 FROM {VERSIONS} WHERE name = '{_GROUP}' AND n = {token}"
+    return (
+        f"REPLACE INTO {VERSIONS} VALUES ('{_GROUP}', {token})",
+        f"SELECT json_extract('{{}}', 'no token') WHERE NOT EXISTS ({found})",
+    )
+
+
+def watermark_and_record(clock: Clock, written: Collection[Region]) -> list[Item]:
+    """Return `raise_watermark` and the note of a write set, to be sent in this order. No lock refuses the note."""
+    # The watermark must get the later time: behind the clock it would look like a restore.
+    record = check_and_record(written, {}, clock.next(), waits=False)
+    return [raise_watermark(clock), record]
+
+
+def begin(now: int) -> Item:
+    """Return the first note of a new version table, to everything; it does nothing if there are others."""
+    return item(_BEGIN, [now, _json_array([_CLOCK_NAME, EVERYTHING])])
+
+
+def raise_all_if_newer(schema_time: int) -> Item:
+    """Return the statement that notes a change of everything if the schema is newer than `schema_time`."""
+    return item(_CHANGED_WITH_SCHEMA, [schema_time])
+
+
+def name_database(number: int) -> Item:
+    """Return the statement that gives the database this number, if it has none."""
+    return item(f"INSERT OR IGNORE INTO {VERSIONS} VALUES ('{DATABASE}', ?)", [number])
+
+
+def times_of(names: Sequence[str]) -> Item:
+    """Return the query for these regions with their versions; 0 for those that were never written."""
+    text = f"SELECT value, coalesce((SELECT n FROM {VERSIONS} WHERE name = value), 0) FROM temp.json_each(?)"
+    return [text, _json_array(names)]
+
+
+def is_latest(now: int) -> Item:
+    """Return the statement that affects one row if the clock shows exactly `now`, and changes nothing."""
+    return item(f"UPDATE {VERSIONS} SET n = n WHERE name = '{_CLOCK_NAME}' AND n = ?", [now])
+
+
+def changed_regions(time: int, regions: Sequence[Region]) -> Item:
+    """Return the query for the names and versions of those regions that are newer than `time`."""
+    return [_CHANGED_REGIONS, _json_array(regions), time]
+
+
+def changed_partitions(time: int, ranges: Mapping[str, str]) -> Item:
+    """Return the same for all regions in ranges from a first to a last name."""
+    return [_CHANGED_PARTITIONS, dumps(ranges).decode(), time, time]
+
+
+def deleted_since_reservation(table: str, keys: range) -> Item:
+    """Return the query whether a table with AUTOINCREMENT may have lost a row with one of these keys."""
+    existence = Partition.by_existence(table)
+    first, last = partition_range(existence.region(0))
+    names = map(str, (Region.sequence(table), existence.unspecified, first, last))
+    return [_DELETED_SINCE, *names, keys.start, len(keys)]
+
+
+def _json_array(regions: Sequence[str]) -> str:
+    return dumps(regions).decode()
+
+
+def _json_object(versions: Mapping[Region, int]) -> str:
+    # orjson takes only plain texts as keys.
+    return dumps(dict(zip(map(str, versions), versions.values(), strict=True))).decode()
+
+
+def is_conflict(error: str | None) -> bool:
+    """Return whether a `check_and_record` has failed because a region is newer."""
+    return error is not None and _ERROR_TAG in error and not is_locked(error)
+
+
+def is_locked(error: str | None) -> bool:
+    """Return whether a write has failed because another client has locked the database."""
+    return error is not None and error.endswith(f"{_ERROR_TAG}{GATE}'")

@@ -1,0 +1,1 @@
+"""Turn a statement that writes into a request, and read its results."""

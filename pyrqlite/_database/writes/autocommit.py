@@ -1,0 +1,370 @@
+"""Apply a write outside of transactions: choose keys, prepare, make a batch, send it, read its results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from pyrqlite._database.delivery import database_name
+from pyrqlite._database.delivery.exactly_once import (
+    MOST_PREPARATIONS,
+    LockedError,
+    NewerError,
+    OldSchemaError,
+    checked_notes,
+    retry_missing_table,
+    schema_keeps_changing,
+    send_write,
+)
+from pyrqlite._database.delivery.write_request import WriteForm, may_join
+from pyrqlite._database.leases import Lock
+from pyrqlite._database.prepare import Prepared, Rows, prepare
+from pyrqlite._database.schema_loader import (
+    current_schema,
+    expected_definitions,
+    expire_after_ddl,
+    has_changed,
+)
+from pyrqlite._database.state.session import (
+    CallOptions,
+    Outcome,
+    Session,
+    send_query,
+    send_repeatable,
+)
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables.capture_triggers import logged_tables, with_drops
+from pyrqlite._database.system_tables.tracked_tables import log_resets
+from pyrqlite._database.writes.key_reservation import (
+    KeyTakenError,
+    avoid_reserved_keys,
+    check_key_taken,
+    with_next_key,
+)
+from pyrqlite._database.writes.returning import row_query
+from pyrqlite._database.writes.write_batch import make_batch
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, Access
+from pyrqlite._plan.conflicts.regions import SCHEMA, Region
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._plan.effects.change_counters import NO_ROWID
+from pyrqlite._plan.effects.foreign_key_uses import may_use_keys
+from pyrqlite._plan.effects.pragma_effects import (
+    RECURSION,
+    may_recurse,
+    refuse_other_effect,
+    with_recursion,
+)
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError, NotSupportedError, OutcomeUnknownError, ProgrammingError
+
+# Find out whether DDL has anything to do, without a write.
+
+
+def no_effect_query(statement: Statement) -> str | None:
+    """Return a query that is true if DDL with IF [NOT] EXISTS has nothing to do; None for other statements."""
+    if statement.verb not in ("CREATE", "DROP"):
+        return None
+    match statement.tree:
+        case tree.Create(if_not_exists=True, kind=kind, name=tree.ObjectName(None, name)):
+            return f"SELECT EXISTS ({_objects_named(name)} AND type = {quote_text(kind)})"
+        case tree.Drop(if_exists=True, name=tree.ObjectName(None, name)):
+            return f"SELECT NOT EXISTS ({_objects_named(name)})"
+    return None
+
+
+def _objects_named(name: tree.Name) -> str:
+    return f"SELECT 1 FROM sqlite_schema WHERE name = {quote_text(name.text)} COLLATE NOCASE"
+
+
+_MISSING = ("no such column", "has no column named", "no such table")
+
+
+class KeysOffError(Exception):
+    """A write with RETURNING needs foreign keys off, or recursive triggers: nothing was applied."""
+
+
+def write(
+    session: Session, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none.
+
+    Raises KeysOffError if it has RETURNING and needs a setting of the server: only a transaction can do both.
+    """
+    if not rows:
+        return Outcome(rowcount=0)
+    database, is_schema_new = session.database, False
+    for _ in range(MOST_PREPARATIONS):
+        try:
+            cache = database.schema_cache
+            schema = cache.schema if cache.is_fresh() else (yield from current_schema(session))
+            planned = schema
+            if RECURSION in session.state.settings and may_recurse(statement, schema):
+                planned, options = with_recursion(schema), options.replace(has_recursion=True)
+            if session.state.foreign_keys is False and may_use_keys([statement], planned):
+                options = options.replace(has_keys_off=True)
+            plan = WritePlan.of(statement, planned)
+            plain = plan.without_returning if statement.has_returning else plan
+            if (
+                plain is None
+                and (options.has_keys_off or options.has_recursion)
+                and not options.queue
+            ):
+                raise KeysOffError
+            outcome = yield from _attempt(session, plain or plan, schema, rows, options)
+        except KeyTakenError as taken:
+            database.row_keys.clear()
+            failure = taken.error
+        except NewerError:
+            database.expire_schema()
+            is_schema_new, failure = True, schema_keeps_changing()
+        except ProgrammingError as error:
+            # The driver may have added a name from an old schema. With a new one, it is the application's mistake.
+            may_be_old = not is_schema_new and database.schema_cache.schema is not None
+            if not (may_be_old and any(text in str(error) for text in _MISSING)):
+                raise
+            database.expire_schema()
+            is_schema_new, failure = True, error
+        else:
+            if plain is not plan and plain is not None and not options.queue:
+                _show_rowid(outcome, plan)
+            return outcome
+    raise failure
+
+
+def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
+    """Give the outcome of an INSERT the row that its RETURNING would have shown."""
+    outcome.columns = columns = [*plan.returning.columns]
+    outcome.rows = [(outcome.lastrowid,) * len(columns)] if outcome.rowcount else []
+
+
+def _attempt(
+    session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Apply a write as the cached `schema` demands."""
+    if session.state.settings:  # this may be a newer schema than the one that was checked
+        refuse_other_effect(plan.statement, plan.schema, session.state.settings)
+    is_queued = options.queue
+    # Nobody would hear that the assertion of a queued write has failed.
+    if is_queued and (yield from has_changed(session, _expected(plan))):
+        raise OldSchemaError
+    if plan.schema is None or ROW_KEYS not in plan.schema.tables:
+        keyed, unkeyed, prepared = None, None, prepare(session, plan, rows, options)
+    else:
+        keyed = with_next_key(plan, rows)
+        if keyed.unkeyed is not None and len(keyed.unkeyed.numbers) > 1 and not is_queued:
+            keyed = yield from avoid_reserved_keys(session, plan, rows, keyed)
+        unkeyed, prepared = keyed.unkeyed, prepare(session, keyed.plan, keyed.rows, options)
+    access = prepared.completed.access_for(prepared.given)
+    batch = yield from make_batch(session, prepared, options, unkeyed)
+    counts, returns_rows = plan.counts, batch.packed is not None
+    if is_queued or returns_rows:
+        query = row_query(session, plan, rows[0]) if returns_rows else None
+        form = WriteForm(plan.schema, None if is_queued else _expected(plan), row_query=query)
+    else:
+        form = plan.form or _finish_form(plan)
+    batch.makes_rowid = form.makes_rowid
+    endpoint = EXECUTE_RETURNING if returns_rows else EXECUTE
+    try:
+        answer = yield from send_with_versions(
+            session, batch.items, options, access, schema, form, endpoint
+        )
+        results = answer.results
+        if returns_rows and session.options.exactly_once:
+            _check_rows_arrived(results[0].check())
+        outcome = Outcome() if is_queued else batch.outcome(results)
+    except DatabaseError as error:
+        if keyed is not None:
+            check_key_taken(keyed, error)
+        raise
+    if (runs := len(rows)) > 1 and outcome.rowcount >= 0 and len(batch.items) == runs:
+        outcome.changes = results[-1].rows_affected
+    outcome.infer_changes(counts, runs)
+    if outcome.lastrowid is None:
+        outcome.infer_rowid(counts)
+    elif outcome.lastrowid == NO_ROWID:
+        outcome.lastrowid = None
+    return outcome
+
+
+def _expected(plan: WritePlan) -> Fingerprint | None:
+    # Once the table of reserved keys exists, inserts have to avoid those.
+    return expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
+
+
+def _finish_form(plan: WritePlan) -> WriteForm:
+    """Return the form of a write that is answered by its counts, and keep it in its plan."""
+    counts = plan.counts
+    plan.form = form = WriteForm(
+        plan.schema,
+        _expected(plan),
+        makes_rowid=counts.may_insert,
+        resets_rowid=counts.may_insert and counts.is_ambiguous,
+        joins=may_join(plan.schema, plan.access.wide.write_set),
+    )
+    return form
+
+
+def _check_rows_arrived(result: Result) -> None:
+    """Raise OutcomeUnknownError if this result of a RETURNING has only the counts that were stored with its key."""
+    if result.columns is not None:
+        return
+    error = OutcomeUnknownError(
+        "the write was applied, but the answer with the rows of its RETURNING was lost: "
+        "do not repeat it, read them by a SELECT"
+    )
+    error.applied = True
+    raise error
+
+
+def change_database(session: Session, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
+    """Apply DDL, maintenance or a PRAGMA. These do not depend on the cached schema, and may change anything."""
+    statement = prepared.statement
+    if statement.verb == "VACUUM":
+        lock = Lock(session)
+        yield from lock.release_after(_vacuum(session, lock, statement.text))
+        return Outcome()
+    items = [item(with_drops(statement), prepared.values)]
+    form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
+    answer = yield from send_with_versions(
+        session, items, options, DEFINITION, None, form, unless=no_effect_query(statement)
+    )
+    check_all(answer.results)
+    if statement.kind is StatementKind.DEFINITION:
+        yield from expire_after_ddl(session)
+    return Outcome()
+
+
+def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
+    """Send a VACUUM, which may give rows another rowid. It cannot be in a transaction, so no gate would stop it."""
+    yield from lock.wait_for_turn()
+    notes = version_table.watermark_and_record(session.database.clock, UNKNOWN.write_set)
+    answer = yield from send_repeatable(session, [text, *notes])
+    session.database.record_write(None)
+    check_all(answer.results)
+
+
+def check_all(results: Sequence[Result]) -> None:
+    """Raise the error of the first statement that failed, if one did."""
+    error = first_error(results)
+    if error is not None:
+        raise error
+
+
+def send_with_versions(
+    session: Session,
+    items: list[Item],
+    options: CallOptions,
+    access: Access,
+    schema: Schema | None,
+    form: WriteForm,
+    endpoint: Endpoint = EXECUTE,
+    waits: bool = True,
+    unless: str | None = None,
+) -> Flow[Answer]:
+    """Send writes in one request that also raises the versions of their write set, for open transactions to see.
+
+    If it `waits`, it waits for a transaction that has locked the database. But if the query `unless` is true then,
+    it has nothing to do, and its answer has no results.
+
+    Raises NewerError, with nothing applied, if `schema` is not the current one.
+    """
+    if options.has_keys_off or options.has_recursion or options.queue or not options.freeze:
+        endpoint = _with_options(endpoint, options)
+    time, timeout = session.database.schema_cache.time_of(schema), options.timeout
+    if options.queue:
+        notes = _queued_notes(session, access, time)
+        return (yield from send_write(session, items, endpoint, timeout, notes, form))
+    write_set, inserted = access.write_set, access.inserted
+    relied = None if schema is None or SCHEMA in write_set else time
+    try:
+        notes = checked_notes(
+            session, write_set, version_table.schema_assertion(relied, waits), inserted
+        )
+        return (yield from send_write(session, items, endpoint, timeout, notes, form))
+    except LockedError:
+        pass  # it has to take a ticket
+    if unless is not None:
+        answer = yield from send_query(session, [unless], "strong")
+        if answer.results[0].check().values[0][0]:
+            return Answer([])
+
+    def send(turn: int | None) -> Flow[Answer]:
+        assertion = version_table.schema_assertion(relied, waits and turn is None)
+        notes = checked_notes(session, write_set, assertion, inserted)
+        return send_write(session, items, endpoint, timeout, notes, form, turn)
+
+    lock = Lock(session)
+    return (yield from lock.release_after(_send_in_turn(lock, send)))
+
+
+def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
+    if options.has_keys_off and (options.queue or not options.freeze):
+        raise NotSupportedError(
+            "foreign keys cannot be off for a write with `queue` or without `freeze`: "
+            "execute PRAGMA foreign_keys = ON"
+        )
+    if options.has_recursion and (options.queue or not options.freeze):
+        raise NotSupportedError(
+            "triggers cannot be recursive for a write with `queue` or without `freeze`: "
+            "execute PRAGMA recursive_triggers = OFF"
+        )
+    return endpoint._replace(
+        has_keys_off=options.has_keys_off,
+        has_recursion=options.has_recursion,
+        is_rewritten=not options.freeze,
+        is_queued=bool(options.queue),
+        waits=bool(options.queue and options.wait),
+    )
+
+
+def _queued_notes(session: Session, access: Access, schema_time: int) -> list[Item]:
+    """Return the notes of a queued write. They assert nothing, since it is applied even if they fail."""
+    write_set = access.write_set
+    if access.inserted is not None:
+        # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
+        write_set |= {Region.unspecified_rows(access.inserted)}
+    notes = checked_notes(session, write_set, version_table.schema_assertion(None, False))
+    return [*notes, version_table.raise_all_if_newer(schema_time)]
+
+
+def _send_in_turn(lock: Lock, send: Callable[[int | None], Flow[Answer]]) -> Flow[Answer]:
+    while True:
+        yield from lock.wait_for_turn()
+        with suppress(LockedError):  # this process was frozen, and has lost its turn
+            answer = yield from send(lock.turn_id)
+            lock.abandon(is_deleted=first_error(answer.results) is None)
+            return answer
+
+
+def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
+    """Let open transactions validate all that they have read, and forget the name of the database, after a load."""
+    session.database.checked_names.clear()
+    session.database.recorded_names.clear()
+    session = replace(session, options=replace(session.options, name=None))
+    if (schema := (yield from current_schema(session))) is not None:
+        # A load fires no trigger, so the readers of the change log have to read all tables anew.
+        resets = log_resets(table.name for table in logged_tables(schema).values())
+        items = [database_name.FORGET, *resets]
+        yield from retry_missing_table(
+            session, VERSIONS, lambda: _write_new_version(session, items, timeout)
+        )
+
+
+def _write_new_version(
+    session: Session, items: Sequence[Item], timeout: float | None
+) -> Flow[None]:
+    notes = checked_notes(
+        session, DEFINITION.write_set, version_table.schema_assertion(None, False)
+    )
+    form = WriteForm(session.database.schema_cache.schema)
+    answer = yield from send_write(session, items, EXECUTE, timeout, notes, form)
+    check_all(answer.results)

@@ -1,0 +1,93 @@
+"""Keep a write from succeeding on some nodes only.
+
+Each node compiles a write itself. If the leader refuses it, it is still in the Raft log, and a newer node applies
+it. If only another node refuses it, that one drops the whole transaction, and nobody hears of it.
+"""
+
+from __future__ import annotations
+
+from time import monotonic
+
+from pyrqlite._database.state.server_versions import list_versions
+from pyrqlite._database.state.session import Session, send_repeatable
+from pyrqlite._protocol.capabilities import Capabilities, version_text
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
+
+# The statements that all nodes run.
+LOGGED_KINDS = (
+    StatementKind.WRITE,
+    StatementKind.DEFINITION,
+    StatementKind.MAINTENANCE,
+    StatementKind.UNKNOWN,
+)
+# A list of nodes may be so old if it decides about new DDL, or about a refusal.
+_RECENT_SECONDS = 1.0
+# It makes the tables of statistics where they are missing, and changes none of their rows.
+_MAKE_STATISTICS = "ANALYZE sqlite_schema"
+_COPIED_STATISTICS = (
+    "each node may have other rows in {}, so this statement may store other values on each: "
+    "read them by a SELECT, and bind the result"
+)
+
+
+def admit_write(session: Session, *statements: Statement) -> Flow[None]:
+    """Make sure that all nodes can run these statements. Raises NotSupportedError if not."""
+    if session.options.is_embedded:
+        session.database.capabilities.next_listing = float("inf")
+        return
+    database = session.database
+    capabilities, now = database.capabilities, monotonic()
+    special = [each for each in statements if not each.suits_all_nodes]
+    is_decisive = any(
+        _refusal(each, capabilities) or (each.feature and not each.is_dml) for each in special
+    )
+    if now >= capabilities.next_listing or (
+        is_decisive and now > (capabilities.listed_at or 0.0) + _RECENT_SECONDS
+    ):
+        yield from list_versions(database)
+    for statement in special:
+        if refusal := _refusal(statement, capabilities):
+            raise NotSupportedError(refusal)
+        if statement.statistics:
+            _warn_of_copy(session, statement)
+    if any(each.statistics for each in special):
+        # A node makes sqlite_stat1 when it optimizes its database, and each does that at another time.
+        answer = yield from send_repeatable(session, [_MAKE_STATISTICS])
+        answer.results[0].check()
+
+
+def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:
+    """Return why a node may be unable to compile the statement; None if all can."""
+    feature, oldest = statement.feature, capabilities.rqlite_version
+    if feature is not None:
+        rqlite, sqlite = feature.since
+        needs = f"{feature.name} needs rqlite {version_text(rqlite)} on all nodes"
+        if oldest is not None and oldest < rqlite:
+            return f"{needs}, and one runs {version_text(oldest)}: upgrade all nodes first"
+        if (capabilities.sqlite_version or sqlite) < sqlite:
+            return f"{needs}, and one has an older SQLite: upgrade all nodes first"
+        # An application has to survive the loss of a node. Only the newest DDL waits for one that may be old.
+        is_newest = oldest is None or oldest[0] == rqlite[0]
+        if capabilities.unknown_nodes and is_newest and not statement.is_dml:
+            node = min(capabilities.unknown_nodes)
+            return f"{needs}, and the node {node} does not tell its version: start it, or remove it"
+    if capabilities.is_mixed and isinstance(statement.tree, tree.Unknown):
+        return (
+            f"{statement.tree.reason}. If this is newer SQL, only some nodes may know it, since they run "
+            "different versions: upgrade all nodes first"
+        )
+    return None
+
+
+def _warn_of_copy(session: Session, statement: Statement) -> None:
+    """Warn if statistics may get into another table."""
+    node, name = statement.tree, min(statement.statistics)
+    is_target = isinstance(node, tree.Write) and node.target.name.folded in statement.statistics
+    if is_target or isinstance(node, tree.Drop | tree.Maintenance | tree.CreateView | tree.Query):
+        return
+    if ("statistics", name) not in session.database.warned:
+        session.database.warned.add(("statistics", name))
+        warn(_COPIED_STATISTICS.format(name), DeterminismWarning)

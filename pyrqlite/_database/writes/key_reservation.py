@@ -1,0 +1,219 @@
+"""Give keys to new rows before they are inserted. `_plan/keys/key_injection.py` explains why."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
+
+from pyrqlite._database.delivery.exactly_once import retry_missing_table
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.prepare import Rows
+from pyrqlite._database.state.session import Session, call_options, send_query, send_repeatable
+from pyrqlite._database.system_tables.version_table import (
+    deleted_since_reservation,
+    watermark_and_record,
+)
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
+from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.keys.key_injection import (
+    KEY_TAKEN,
+    LARGEST_KEY,
+    UnkeyedInsert,
+    last_keys,
+    reservation,
+)
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Table
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import DatabaseError
+
+# Waiting for the reservation of another thread only saves a request, so it is short.
+_PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
+
+
+class Piggyback(NamedTuple):
+    """Queries that share the snapshot in which keys are found to be free, and who takes their results."""
+
+    items: Sequence[Item] = ()
+    take: Callable[[Sequence[Result]], None] = lambda _: None
+
+
+NO_PIGGYBACK = Piggyback()
+
+
+def reserve_keys(
+    session: Session,
+    table: Table,
+    count: int,
+    after: int = 0,
+    *,
+    is_recent: bool = False,
+    piggyback: Piggyback = NO_PIGGYBACK,
+) -> Flow[int | None]:
+    """Return the first of `count` consecutive keys above `after` and all committed ones; None if there is no room.
+
+    If `after` `is_recent`, the caller knows that it is above the committed keys.
+    """
+    ranges, name = session.database.row_keys, fold(table.name)
+    if not is_recent:
+        after = max(after, (yield from key_to_follow(session, table, piggyback)))
+    yield from _wait_for_range(session, name)
+    first = ranges.take(name, count, after)
+    if first is not None:
+        return first
+    avoids_leader = (
+        session.database.local is not None or not call_options(session.options).read_kind.led
+    )
+    size = ranges.size(name, count, is_far=avoids_leader and not session.mode.like_sqlite3)
+    reserve = partial(_reserve, session, table, size, after, piggyback)
+    with ranges.reserving(name):
+        following = yield from retry_missing_table(
+            session, VERSIONS, lambda: retry_missing_table(session, ROW_KEYS, reserve)
+        )
+        if following is None:
+            return None
+        ranges.put(name, following - size + count, following, size)
+    return following - size
+
+
+def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[int]:
+    """Return a key that new ones must exceed, and end the range of this process if others have passed it.
+
+    Keys follow time: else a reader of `WHERE id > last` would miss rows, even of writers that never overlap.
+    """
+    ranges, name = session.database.row_keys, fold(table.name)
+    before = ranges.unused(name)
+    if not before.stop and not ranges.is_reserving(name):
+        return 0  # any range will be newer than this call
+    request = SqlRequest()
+    last = request.add(last_keys(table))
+    # A program may have given one of these keys to a row, and deleted it. That leaves no other trace.
+    may_be_spent = before and table.autoincrement
+    deleted = request.extend([deleted_since_reservation(name, before)] if may_be_spent else ())
+    carried = request.extend(piggyback.items)
+    results = (yield from send_query(session, request.items)).results
+    piggyback.take(results[carried])
+    result = results[last]
+    # If a table is missing, the next reservation makes it or reports it.
+    largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
+    yield from _wait_for_range(session, name)
+    stop = ranges.unused(name).stop
+    # A reserved key counts even without a row: that may have been read and deleted.
+    if stop != before.stop:
+        is_latest = reserved < stop
+    else:
+        is_spent = any(each.error or each.values[0][0] for each in results[deleted])
+        is_latest = reserved == stop - 1 and not is_spent
+    if is_latest and largest < stop:
+        return largest
+    ranges.drop(name)
+    return max(largest, reserved)
+
+
+def _wait_for_range(session: Session, table: str) -> Flow[None]:
+    """Wait while another thread or task reserves keys. Else each would end the range of the one before."""
+    for seconds in _PAUSES:
+        if not session.database.row_keys.is_reserving(table):
+            return
+        yield Sleep(seconds)
+
+
+def _reserve(
+    session: Session, table: Table, size: int, after: int, piggyback: Piggyback
+) -> Flow[int | None]:
+    """Reserve so many keys on the server, and return the one that follows them."""
+    request = SqlRequest()
+    reserving = request.extend(reservation(table, size, after))
+    request.extend(_notes(session, table))
+    carried = request.extend(piggyback.items)
+    answer = yield from send_repeatable(session, request.items, REQUEST)
+    results = [result.check() for result in answer.results]
+    piggyback.take(results[carried])
+    *_, update, query = results[reserving]
+    following: int = query.values[0][0]
+    return following if update.rows_affected and following < LARGEST_KEY else None
+
+
+def _notes(session: Session, table: Table) -> list[Item]:
+    """Record the reservation: a dry run may have told another transaction the key after all reserved ones."""
+    return watermark_and_record(session.database.clock, [Region.sequence(fold(table.name))])
+
+
+@dataclass(slots=True)
+class KeyedRows:
+    """A write, after the driver has decided where the keys of its new rows come from."""
+
+    plan: WritePlan
+    rows: Rows
+    keys: range | None = None  # the keys that the driver has put among the values
+    column: str = ""  # of these keys, as SQLite names it in an error
+    unkeyed: UnkeyedInsert | None = None  # if the server has to find keys after all reserved ones
+
+
+class KeyTakenError(Exception):
+    """Another program seems to have inserted a row with a reserved key: nothing was inserted."""
+
+    def __init__(self, error: DatabaseError) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
+def check_key_taken(keyed: KeyedRows, error: DatabaseError) -> None:
+    """Raise KeyTakenError if an INSERT has failed because of a key that the driver has given to it."""
+    text = str(error)
+    if keyed.keys and (KEY_TAKEN in text or text == f"UNIQUE constraint failed: {keyed.column}"):
+        raise KeyTakenError(error) from None
+
+
+def with_keys(plan: WritePlan, rows: Rows, first: int) -> KeyedRows:
+    """Give the keys from `first` on to an INSERT that is run once for each of `rows`."""
+    insert = plan.keys
+    assert insert is not None
+    per_run = len(insert.numbers)
+    keys = range(first, first + per_run * len(rows))
+    pairs = zip(rows, keys[::per_run], strict=True)
+    if insert.appends_key:  # the same as below, but faster
+        rows = [(*values, key) for values, key in pairs]
+    else:
+        rows = [insert.with_keys(values, key) for values, key in pairs]
+    assert insert.table.rowid_column is not None
+    column = f"{insert.table.name}.{insert.table.rowid_column.name}"
+    return KeyedRows(plan.variant(insert.keyed), rows, keys, column)
+
+
+def with_next_key(plan: WritePlan, rows: Rows) -> KeyedRows:
+    """Let the server find keys after all reserved ones when it applies an INSERT. That cannot fail."""
+    insert = None if plan.schema is None or ROW_KEYS not in plan.schema.tables else plan.keys
+    # With AUTOINCREMENT, keys are reserved in SQLite's own sequence.
+    if insert is None or insert.table.autoincrement or insert.has_keys(rows):
+        return KeyedRows(plan, rows)
+    return KeyedRows(plan.variant(insert.unkeyed), rows, unkeyed=insert)
+
+
+def with_next_key_in_text(plan: WritePlan) -> WritePlan:
+    """Do the same for a statement of a script, which has no values."""
+    keyed = with_next_key(plan, [()])
+    insert = keyed.unkeyed
+    return plan if insert is None else keyed.plan.with_key(insert.place, insert.next_key)
+
+
+def avoid_reserved_keys(
+    session: Session, plan: WritePlan, rows: Rows, keyed: KeyedRows
+) -> Flow[KeyedRows]:
+    """Return `keyed`, of `with_next_key`; or reserved keys, if SQLite might give one of those to a later row.
+
+    It is not for a queued write: nobody would learn that this has failed on a taken key.
+    """
+    insert = keyed.unkeyed
+    # The server finds the key of the first row, and the others follow it, unless that row is skipped.
+    if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
+        return keyed
+    if session.mode.like_sqlite3:  # its programs expect no gaps
+        return keyed
+    first = yield from reserve_keys(session, insert.table, len(insert.numbers) * len(rows))
+    return keyed if first is None else with_keys(plan, rows, first)

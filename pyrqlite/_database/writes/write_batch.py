@@ -1,0 +1,115 @@
+"""What is sent for a prepared write, and how its results are read; inside and outside of transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from pyrqlite._database.prepare import Prepared, Rows
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.system_tables.capture_triggers import with_drops
+from pyrqlite._database.writes.returning import returned, returning_text
+from pyrqlite._plan.keys.key_injection import UnkeyedInsert
+from pyrqlite._plan.packing import bulk_insert
+from pyrqlite._plan.packing.packed_returning import PackedReturning
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._sql.parameters import apply_templates, bind_stored
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transport.sans_io import Flow
+
+
+@dataclass(slots=True)
+class Batch:
+    """The statements that do one write."""
+
+    items: list[Item]
+    counts_rows: bool = True  # for DDL the server repeats the count of an earlier write
+    makes_rowid: bool = False  # if not, the server repeats the rowid of an earlier write
+    packed: PackedReturning | None = None  # how to unpack the rows of its RETURNING
+
+    @property
+    def returns_rows(self) -> bool:
+        """Whether its result has rows."""
+        return self.packed is not None
+
+    def outcome(self, results: Sequence[Result]) -> Outcome:
+        """Return what the results of the items mean, or raise the error of the first that failed."""
+        count = 0
+        for result in results:
+            count += result.check().rows_affected
+        if self.packed is not None:
+            return returned(results[0], self.packed)
+        if not self.counts_rows:
+            return Outcome()
+        if not self.makes_rowid or count <= 0:
+            return Outcome(rowcount=count)
+        # The server leaves out a rowid of 0. If an answer was lost, only that of a single row is there.
+        lastrowid = results[-1].last_insert_id or (0 if count == 1 else None)
+        return Outcome(rowcount=count, lastrowid=lastrowid)
+
+
+def make_batch(
+    session: Session, prepared: Prepared, options: CallOptions, unkeyed: UnkeyedInsert | None = None
+) -> Flow[Batch]:
+    """Return the batch for a write. An `unkeyed` INSERT gets SQL for keys after all reserved ones.
+
+    Raises DataError if many rows are too large for one request.
+    """
+    completed = prepared.completed
+    assert isinstance(completed, WritePlan)
+    if len(prepared.rows) != 1:
+        plan = completed.variant(prepared.frozen)
+        items = (
+            None
+            if options.queue or not plan.is_packable
+            else _packed_items(session, prepared, unkeyed)
+        )
+        return Batch(
+            items or _listed_items(session, _with_next_key(plan, unkeyed).statement, prepared.rows)
+        )
+    plan = completed
+    if unkeyed is not None or prepared.statement is not plan.statement:
+        plan = _with_next_key(completed.variant(prepared.statement), unkeyed)
+    statement = plan.statement
+    if statement.has_returning and not (options.queue or session.is_pipelined):
+        text, packed = yield from returning_text(session, plan)
+        return Batch([item(text, prepared.values)], packed=packed)
+    text = with_drops(statement)
+    return Batch([item(text, prepared.values)], statement.is_dml, completed.makes_rowid)
+
+
+def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:
+    return plan if unkeyed is None else plan.with_key(unkeyed.place, unkeyed.next_key)
+
+
+def _packed_items(
+    session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None
+) -> list[Item] | None:
+    """Return a few statements for many rows; None if they would not mean the same."""
+    try:
+        packed = bulk_insert.pack(
+            prepared.frozen,
+            prepared.rows,
+            limit=session.options.max_request_bytes,
+            unkeyed=unkeyed,
+            packs_reals=session.database.capabilities.has_exact_json_reals,
+        )
+    except bulk_insert.NotPackable:
+        return None
+    return [*packed]
+
+
+def _listed_items(session: Session, statement: Statement, rows: Rows) -> list[Item]:
+    """Return one statement for each row."""
+    items: list[Item] = []
+    size, limit = 0, session.options.max_request_bytes
+    for bound in map(bind_stored, rows):
+        text = apply_templates(statement.text, statement.placeholders, bound.templates)
+        items.append(item(text, bound.values))
+        size += len(text) + sum(
+            len(value) if isinstance(value, (str, bytes)) else 8 for value in bound.values
+        )
+        if size > limit:
+            raise bulk_insert.too_large(limit)
+    return items

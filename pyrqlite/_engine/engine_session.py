@@ -1,0 +1,108 @@
+"""What a connection has open: its transaction and its streams. The packages below know of neither."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Protocol
+from weakref import ref
+
+from pyrqlite._client_objects.client_state import ClientState
+from pyrqlite._database.state.session import Session
+from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._transaction.transaction import COMMITTING, ENDED, IDLE, REFUSED, Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import Error, OperationalError
+
+
+class OpenStream(Protocol):
+    """A stream that reads in pages."""
+
+    def may_see(self, access: Access | None) -> bool:
+        """Return whether a later page may show what a statement writes; None stands for any."""
+
+    def store(self) -> Flow[None]:
+        """Move all further rows to a file."""
+
+    def fail(self, error: Error) -> None:
+        """Raise this error in place of further rows."""
+
+
+@dataclass(slots=True)
+class EngineSession(Session):
+    """A session that decides which transaction a statement belongs to."""
+
+    streams: set[ref[OpenStream]] = field(default_factory=set)
+    client: ClientState | None = None
+    _transaction: Transaction | None = None
+
+    def client_state(self) -> ClientState:
+        """Return `client`, which most connections never need."""
+        if self.client is None:
+            self.client = ClientState()
+        return self.client
+
+    @property
+    def transaction(self) -> Transaction | None:
+        """The transaction that takes statements, or waits for a rollback; None between transactions."""
+        transaction = self._transaction
+        if transaction is None or transaction.takes_statements:
+            return transaction
+        if (status := transaction.status) is ENDED:
+            self._transaction = None
+        return None if status is ENDED or status is COMMITTING else transaction
+
+    def is_shared(self) -> bool:
+        """Return whether the statements of several threads or tasks may run at the same time.
+
+        One that uses what only the client has may begin a transaction, which would take the others in.
+        """
+        return self.mode.autocommit and self.client is None and self.transaction is None
+
+    def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
+        """Begin an explicit transaction.
+
+        It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
+        """
+        self.drop_refused()
+        if (old := self.transaction) is not None:
+            if old.is_explicit or old.log.writes or old.log.savepoints:
+                raise OperationalError("cannot start a transaction within a transaction")
+            old.check_usable()
+            old.discard()
+        self.see_writes(of_machine=False)  # it usually writes, and a late row would be a conflict
+        self._transaction = Transaction(
+            self,
+            self.mode.isolation,
+            is_explicit=True,
+            ends_with_release=ends_with_release,
+            is_block=is_block,
+        )
+        return self._transaction
+
+    def for_statement(self, *, writes: bool = True) -> Transaction | None:
+        """Return the transaction of the next statement, and begin one if the mode says so.
+
+        `writes` says whether the statement writes rows. Returns None if it is applied at once.
+        """
+        mode, transaction = self.mode, self._transaction
+        if transaction is not None and not transaction.takes_statements:
+            transaction = self.drop_refused()
+        if mode.like_sqlite3 and transaction is not None and transaction.status is IDLE:
+            transaction = transaction.resume(writes=writes)
+        if transaction is None and not mode.autocommit and (writes or not mode.like_sqlite3):
+            transaction = Transaction(self, mode.isolation, is_explicit=mode.like_sqlite3)
+            self._transaction = transaction
+            if self.database.local is not None:
+                self.see_writes(of_machine=True)
+        return transaction
+
+    def drop_refused(self) -> Transaction | None:
+        """End a transaction whose commit was refused, and return any other.
+
+        The program goes on, or runs it again, as with PostgreSQL.
+        """
+        transaction = self.transaction
+        if transaction is not None and transaction.status is REFUSED:
+            transaction.discard()
+            return None
+        return transaction

@@ -1,0 +1,79 @@
+"""Run a statement that begins a transaction: one that it commits itself, or one with a level of `sqlite3`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from typing import TypeVar
+
+from pyrqlite._cluster.retry_policies import CONFLICT_ATTEMPTS, Retries, conflict_retry
+from pyrqlite._database.leases import release_locks
+from pyrqlite._database.state.transaction_mode import Isolation
+from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import Error, OperationalError, ProgrammingError, SerializationError
+
+T = TypeVar("T")
+# After so many conflicts all other writers wait. Else a write that reads a whole table might never end.
+_CONFLICTS_BEFORE_LOCK = 2
+
+
+def in_own_transaction(
+    session: EngineSession,
+    attempt: Callable[[Transaction], Flow[T]],
+    *,
+    is_hidden: bool = False,
+    attempts: int | None = None,
+) -> Flow[T]:
+    """Run a write in a new transaction, and commit. After a conflict it runs again.
+
+    It takes all statements of the session meanwhile, unless it `is_hidden`. It must be if other threads or tasks
+    may be using the session: a conflict would undo their writes.
+
+    A caller that limits the `attempts` has another way, so nobody has to wait for it.
+    """
+    retries, conflicts = None, 0  # a policy costs as much as a request, and most writes need none
+    while retries is None or (yield from retries.next()):
+        if is_hidden:
+            transaction, state = Transaction(session, Isolation.SERIALIZABLE, is_block=True), None
+        else:
+            transaction, state = session.begin(is_block=True), copy(session.state)
+        locks = not attempts and conflicts >= _CONFLICTS_BEFORE_LOCK
+        try:
+            return (yield from transaction.commit_after(_after_lock(transaction, attempt, locks)))
+        except SerializationError as error:
+            if state is not None:
+                vars(session.state).update(vars(state))  # its rows do not count
+            retries = retries or Retries(conflict_retry(attempts or CONFLICT_ATTEMPTS))
+            conflicts += 1
+            retries.failed(error)
+        except (Error, NeedsServer):
+            yield from release_locks(session)
+            raise
+    raise AssertionError("a policy ends with an attempt or with an error")
+
+
+def _after_lock(
+    transaction: Transaction, attempt: Callable[[Transaction], Flow[T]], locks: bool
+) -> Flow[T]:
+    if locks:
+        yield from transaction.lock.acquire(WHOLE_DATABASE)
+    return (yield from attempt(transaction))
+
+
+def as_first_statement(session: EngineSession, transaction: Transaction, flow: Flow[T]) -> Flow[T]:
+    """Run the statement that opens a transaction with a level of `sqlite3`. As there, some errors leave none open.
+
+    A program that then creates the missing table does not expect that it has to commit this.
+    """
+    try:
+        return (yield from flow)
+    except (ProgrammingError, OperationalError, NeedsServer) as error:
+        is_refused = session.mode.begins_with_lock and not transaction.lock.is_taken
+        if is_refused or isinstance(error, ProgrammingError | NeedsServer):
+            transaction.discard()
+            yield from release_locks(session)
+        raise

@@ -1,0 +1,197 @@
+"""PRAGMAs that set something. The server has one setting for all connections; the driver does what else it can."""
+
+from __future__ import annotations
+
+from functools import partial
+from time import monotonic
+
+from pyrqlite._database.reads.query import read_plain, send_read
+from pyrqlite._database.schema_loader import current_schema, schema_at_node
+from pyrqlite._database.state.session import CallOptions, Outcome, lock_timeout
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._plan.effects.pragma_effects import (
+    depends_on_settings,
+    may_read_view,
+    refuse_other_effect,
+)
+from pyrqlite._sql import tree
+from pyrqlite._sql.like_to_glob import with_case_sensitive_like
+from pyrqlite._sql.pragma import (
+    PragmaKind,
+    answers_when_set,
+    busy_timeout,
+    own_setting,
+    pragma_kind,
+    pragma_name,
+    reads_own_setting,
+    refuse,
+    requested_setting,
+)
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import InvalidStatementError, NotSupportedError
+
+
+def accept_setting(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[bool]:
+    """Return whether the server need not see this PRAGMA.
+
+    It only tunes, or sets a value that holds already, or the driver takes care of it from now on.
+    """
+    if pragma_name(statement) == "busy_timeout":
+        seconds = busy_timeout(statement)
+        session.state.lock_timeout = session.state.lock_timeout if seconds is None else seconds
+        return True
+    own = own_setting(statement)
+    if own is not None:
+        name, is_on = own
+        session.state.settings -= {name}
+        session.state.settings |= {name} if is_on else frozenset()
+        return True
+    if pragma_kind(statement) is PragmaKind.TUNING or reads_own_setting(statement):
+        return True
+    value = requested_setting(statement)
+    if value is None:
+        return pragma_name(statement) == "foreign_keys" and session.state.foreign_keys is False
+    if pragma_name(statement) == "foreign_keys":
+        return (yield from _set_foreign_keys(session, statement, options))
+    return (yield from _holds(session, statement, options))
+
+
+def _holds(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[bool]:
+    """Return whether the server has the value that a PRAGMA sets."""
+    found = yield from _read_setting(session, statement, options)
+    return [str(cell).lower() for row in found.rows for cell in row] == [
+        requested_setting(statement)
+    ]
+
+
+def _set_foreign_keys(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[bool]:
+    """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
+    state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
+    is_inside = (session.has_sqlite3_interface and session.mode.is_always_open) or (
+        open_ is not None and (open_.is_explicit or bool(open_.log.writes))
+    )
+    if is_inside and session.has_sqlite3_interface:
+        return True
+    if is_on and not (yield from _holds(session, statement, options)):
+        return False
+    # There SQLite leaves them as they are. If the program has not set them, it may take them for off.
+    if not is_inside or (state.foreign_keys is None and not is_on):
+        state.foreign_keys = is_on
+    return True
+
+
+def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOptions) -> Flow[None]:
+    """Turn foreign keys on or off. Unlike the PRAGMA, this also works in a transaction, before its first write.
+
+    Raises NotSupportedError after that write, or if the server has no -fk.
+    """
+    if is_on == session.state.foreign_keys:
+        return
+    log = None if session.transaction is None else session.transaction.log
+    if log is not None and (log.writes or log.has_keys_off):
+        raise NotSupportedError(
+            "foreign keys are on or off for all writes of a transaction: commit or roll back first"
+        )
+    statement = parse("PRAGMA foreign_keys = ON")
+    if is_on and not (yield from _holds(session, statement, options)):
+        refuse(statement)
+    session.state.foreign_keys = is_on
+
+
+def answer_setting(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[Outcome]:
+    """Return what SQLite answers to a PRAGMA that was accepted: some return the value that holds."""
+    if pragma_name(statement) == "busy_timeout":
+        return Outcome([("timeout", "")], [(round((lock_timeout(session) or 0) * 1000),)])
+    if pragma_name(statement) == "wal_checkpoint":
+        # The nodes do that themselves. This is SQLite's answer if it has no log to copy.
+        return Outcome([("busy", ""), ("log", ""), ("checkpointed", "")], [(0, -1, -1)])
+    if reads_own_setting(statement):
+        name = pragma_name(statement)
+        return Outcome([(name, "")], [(int(name in session.state.settings),)])
+    if pragma_name(statement) == "foreign_keys" and requested_setting(statement) is None:
+        return Outcome([("foreign_keys", "")], [(0,)])
+    if not answers_when_set(statement):
+        return Outcome()
+    return (yield from _read_setting(session, statement, options))
+
+
+def _read_setting(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[Outcome]:
+    current = parse(f"PRAGMA {pragma_name(statement)}")
+    return (yield from read_plain(session, Query(current, current, ()), options))
+
+
+def apply_settings(session: EngineSession, statement: Statement) -> Flow[Statement]:
+    """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
+    settings = session.state.settings
+    if "case_sensitive_like" in settings:
+        statement = with_case_sensitive_like(statement)
+    if "query_only" in settings and (
+        statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION, StatementKind.MAINTENANCE)
+        or (
+            statement.kind is StatementKind.PRAGMA
+            and pragma_kind(statement) is PragmaKind.WRITE
+            and pragma_name(statement) != "optimize"
+        )
+    ):
+        raise InvalidStatementError("attempt to write a readonly database")
+    if "legacy_alter_table" in settings:
+        match statement.tree:
+            case tree.AlterTable(table, "RENAME TO"):
+                yield from _refuse_repointing(session, table.name)
+    return statement
+
+
+def _refuse_repointing(session: EngineSession, table: tree.Name) -> Flow[None]:
+    """Raise NotSupportedError for renaming a table that others refer to: the server would change them too."""
+    schema = yield from current_schema(session)
+    if schema is not None and (other := next(schema.referring_to(table.folded), None)):
+        raise NotSupportedError(
+            f"the server has no legacy_alter_table: renaming {table.text} would change {other} too. Drop "
+            f"{other} first, and create it again"
+        )
+
+
+def check_settings(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[None]:
+    """Do as `refuse_other_effect`, with the settings and the schema of a connection."""
+    settings = session.state.settings
+    if depends_on_settings(statement, settings):
+        schema = yield from _schema_of(session, statement, options)
+        refuse_other_effect(statement, schema, settings)
+
+
+def _schema_of(
+    session: EngineSession, statement: Statement, options: CallOptions
+) -> Flow[Schema | None]:
+    """Return the schema that a statement will meet.
+
+    Only a write asserts its schema. Another statement may read a view that a client has just made or changed.
+    """
+    cache, transaction = session.database.schema_cache, session.transaction
+    if transaction is not None and transaction.log.changes_schema:
+        schema = yield from current_schema(session)
+        return None if schema is None else (yield from transaction.own_schema())
+    schema = cache.at_node
+    stays_at_node = options.level == "none" and options.at_least is None
+    if schema is not None and statement.kind is StatementKind.READ and stays_at_node:
+        if monotonic() >= cache.at_node_until or may_read_view(statement.tree, schema):
+            schema = yield from schema_at_node(partial(send_read, session, options), schema)
+            cache.put_at_node(schema)
+        return schema
+    schema = yield from current_schema(session)
+    if schema is None or statement.kind is StatementKind.WRITE:
+        return schema
+    if may_read_view(statement.tree, schema):
+        cache.doubt()
+    return (yield from current_schema(session))

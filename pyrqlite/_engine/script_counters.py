@@ -1,0 +1,99 @@
+"""`last_insert_rowid()` and `changes()` in a script.
+
+No statement of the driver comes between those of a script. So the server's own functions are right, on every
+node, once the same request has set their values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from pyrqlite._database.state.outcome import ConnectionState, Outcome
+from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
+from pyrqlite._plan.effects.change_counters import (
+    NO_ROWID,
+    Counts,
+    needs_own_rowid,
+    set_rowid,
+    writes_internally,
+)
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._protocol.messages import Result
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+
+_UNKNOWN = "pyrqlite-unknown-rowid"
+# A path without $ is an error, which rolls the request back.
+_CHECKED_ROWID = (
+    f"coalesce(nullif(last_insert_rowid(), {NO_ROWID}), json_extract('{{}}', '{_UNKNOWN}'))"
+)
+
+
+class ScriptState:
+    """Follows the state of a connection through the statements of one request."""
+
+    def __init__(self, state: ConnectionState, statements: Sequence[Statement]) -> None:
+        self._state = state
+        # Of each statement so far: True for DDL that writes rows, False for other statements without a count.
+        self._counts: list[Counts | bool] = []
+        # Whether its DDL may have made foreign keys that the stored schema lacks.
+        self._may_add_keys = False
+        rowid = state.last_insert_rowid
+        # The statements that come before those of the script.
+        self.lead = (
+            set_rowid(NO_ROWID if rowid is None else rowid)
+            if any(map(needs_own_rowid, statements))
+            else []
+        )
+        # What replaces the functions in the next statement.
+        self.values = ConnectionValues(
+            _CHECKED_ROWID if self.lead else None, state.changes, state.total_changes
+        )
+
+    def add(self, plan: Plan, schema: Schema | None, *, is_current: bool) -> None:
+        """Follow a statement. Its plan `is_current` if it knows all DDL before it; `schema` may be older."""
+        if isinstance(plan, WritePlan) and plan.statement.kind is StatementKind.WRITE:
+            counts = plan.counts
+            self._counts.append(counts if is_current else counts._replace(has_side_effects=True))
+            self.values = replace(self.values, changes="changes()", total_changes=None)
+        else:
+            if self._may_add_keys and schema is not None and schema.enforces_foreign_keys:
+                schema = None
+            self._may_add_keys |= plan.statement.verb == "ALTER" or plan.statement.tree.has(
+                tree.ForeignKey
+            )
+            is_off = self._state.foreign_keys is False
+            self._counts.append(writes_internally(plan.statement, schema, has_keys_off=is_off))
+            if self._counts[-1]:
+                self.values = replace(self.values, changes=None, total_changes=None)
+
+    def record(self, results: Sequence[Result]) -> None:
+        """Remember the counts, or raise the error of a statement. `results` begin with those of `lead`."""
+        state = self._state
+        for result in results:
+            if _UNKNOWN in (result.error or ""):
+                raise unknown_state("last_insert_rowid")
+            result.check()
+        if results[0].rows_affected < 0:  # the answer was lost
+            self.forget()
+            return
+        for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
+            if isinstance(counts, Counts):
+                outcome = Outcome(rowcount=result.rows_affected)
+                if counts.may_insert and not counts.is_ambiguous and outcome.rowcount:
+                    outcome.lastrowid = result.last_insert_id  # None if the answer was lost
+                outcome.infer_changes(counts, 1)
+                outcome.infer_rowid(counts)
+                state.record(outcome)
+            elif counts:
+                state.forget()
+        if self.lead:
+            rowid = results[-1].last_insert_id
+            state.record_rowid(None if rowid == NO_ROWID else rowid)
+
+    def forget(self) -> None:
+        """Make the state unknown, if the script has writes."""
+        if any(self._counts):
+            self._state.forget()

@@ -1,0 +1,160 @@
+"""Lead from SQL such as BEGIN, and from the methods and blocks of a connection, to its `Transaction`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from pyrqlite._database.leases import release_locks
+from pyrqlite._database.state.session import Outcome
+from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import (
+    InvalidStatementError,
+    OperationalError,
+    ProgrammingError,
+)
+
+
+def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
+    """Run a statement of transaction control."""
+    if session.mode.like_sqlite3:
+        session.for_statement(writes=False)  # it ends one that was postponed
+    is_active = session.transaction is not None or session.mode.is_always_open
+    match statement.tree:
+        case tree.Begin(behavior="DEFERRED"):
+            session.begin()
+        case tree.Begin():
+            yield from _begin_immediate(session)
+        case tree.Commit() if not is_active:
+            raise OperationalError("cannot commit - no transaction is active")
+        case tree.Commit():
+            yield from commit_open(session)
+        case tree.Rollback(savepoint=tree.Name(text=name)):
+            _owner_of(session, name).rollback_to(name)
+        case tree.Rollback() if not is_active:
+            raise OperationalError("cannot rollback - no transaction is active")
+        case tree.Rollback():
+            rollback(session)
+            yield from release_locks(session)
+        case tree.Savepoint(name=tree.Name(text=name)):
+            _savepoint(session, name)
+        case tree.Release(name=tree.Name(text=name)):
+            yield from _owner_of(session, name).release(name)
+        case tree.Unknown(reason=reason):
+            # If the server took it, it would begin or end a transaction of all its clients.
+            raise InvalidStatementError(reason)
+    return Outcome()
+
+
+def _begin_immediate(session: EngineSession) -> Flow[None]:
+    transaction = session.begin()
+    try:
+        yield from transaction.lock.acquire(WHOLE_DATABASE)
+    except BaseException:
+        transaction.discard()  # a program that waits for the lock repeats BEGIN
+        raise
+
+
+def commit_open(session: EngineSession) -> Flow[None]:
+    """Commit the open transaction, if there is one."""
+    if session.transaction is not None:
+        yield from session.transaction.commit()
+
+
+def rollback(session: EngineSession) -> None:
+    """Roll back the open transaction, if there is one."""
+    if session.transaction is not None:
+        session.transaction.rollback()
+
+
+def open_block(session: EngineSession) -> str | None:
+    """Begin a transaction and return None; or, if one is open, set a savepoint and return its name."""
+    transaction = session.transaction
+    if transaction is None or not transaction.is_open:
+        session.begin(is_block=True)
+        return None
+    name = f"_pyrqlite_{len(transaction.log.savepoints)}"
+    _savepoint(session, name)
+    return name
+
+
+def close_block(session: EngineSession, name: str | None) -> Flow[None]:
+    """End a block: commit its transaction, or release its savepoint."""
+    if name is None:
+        try:
+            yield from commit_open(session)
+        except BaseException:
+            rollback(session)  # nobody can repeat the end of a block
+            raise
+    else:
+        yield from _owner_of(session, name).release(name)
+
+
+def abandon_block(session: EngineSession, name: str | None) -> None:
+    """End a block after an error: undo what it has done."""
+    transaction = session.transaction
+    if name is None:
+        rollback(session)
+    elif transaction is not None and transaction.log.has_savepoint(name):
+        transaction.rollback_to(name)
+        transaction.log.release(name)
+
+
+def lock_name(session: EngineSession, name: str) -> Flow[None]:
+    """Wait for a lock of this name in the open transaction, or in a new one."""
+    transaction = session.for_statement()
+    if transaction is None:
+        raise ProgrammingError("a lock ends with its transaction: begin one first")
+    yield from transaction.lock_name(name)
+
+
+@contextmanager
+def pipelining(session: EngineSession) -> Iterator[None]:
+    """Return a context in which writes are only noted, not sent."""
+    if session.for_statement() is None:
+        raise ProgrammingError("a pipeline is a part of a transaction: begin one first")
+    session.pipelines += 1
+    try:
+        yield
+    finally:
+        session.pipelines -= 1
+
+
+@contextmanager
+def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
+    """Return a pipeline in which tables can be rebuilt."""
+    was_open = session.transaction is not None and session.transaction.is_open
+    with pipelining(session):
+        transaction = session.transaction
+        assert transaction is not None
+        transaction.begin_migration()
+        if checks_keys:
+            transaction.log.check_keys_at_commit()
+        before, session.is_migrating = session.is_migrating, True
+        try:
+            yield
+        finally:
+            session.is_migrating = before
+    if session.mode.like_sqlite3 and not (was_open or transaction.lock.is_taken):
+        transaction.postpone()
+
+
+def _savepoint(session: EngineSession, name: str) -> None:
+    """Set a savepoint. Outside of a transaction it begins one, as in SQLite."""
+    session.drop_refused()
+    transaction = session.transaction or session.begin(
+        ends_with_release=not session.mode.is_always_open
+    )
+    transaction.check_usable()
+    transaction.savepoint(name)
+
+
+def _owner_of(session: EngineSession, savepoint: str) -> Transaction:
+    if session.transaction is None:
+        raise InvalidStatementError(f"no such savepoint: {savepoint}")
+    return session.transaction

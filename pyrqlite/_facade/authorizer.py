@@ -1,0 +1,163 @@
+"""Enforce what SQLite checks when it compiles a statement: an authorizer, `mode=ro`, no texts in double quotes.
+
+The client's SQLite compiles the statement for a copy of the schema. Only then does the server get it.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite._client_objects.name_resolution import Placement
+from pyrqlite._client_objects.python_functions import Authorizer
+from pyrqlite._client_objects.routing import schema_of
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError, NotSupportedError
+
+if TYPE_CHECKING:
+    from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
+
+_ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
+
+
+class Checks:
+    """What a connection demands of its statements."""
+
+    def __init__(self, is_read_only: bool) -> None:
+        self.is_read_only = is_read_only
+        self.authorizer: Authorizer | None = None
+        # Whether "x" is a text if there is no such column: in definitions, and in other statements.
+        self.has_quoted_texts = {True: True, False: True}
+
+    @property
+    def has_any(self) -> bool:
+        """Whether statements are checked."""
+        return (
+            self.is_read_only
+            or self.authorizer is not None
+            or not all(self.has_quoted_texts.values())
+        )
+
+    def ask(self, action: int, *names: Any) -> int:
+        """Return the answer of the authorizer. As in `sqlite3`, an error is a denial."""
+        if self.authorizer is None:
+            return sqlite3.SQLITE_OK
+        try:
+            answer = self.authorizer(action, *names)
+        except Exception:
+            return sqlite3.SQLITE_DENY
+        return answer if isinstance(answer, int) and answer in _ANSWERS else sqlite3.SQLITE_DENY
+
+    def allow(self, action: int, name: str | None) -> None:
+        """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
+        if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
+            error = DatabaseError("not authorized")
+            error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_AUTH", sqlite3.SQLITE_AUTH
+            raise error
+
+    def check(self, session: EngineSession, statement: Statement) -> Flow[bool]:
+        """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
+        if self.is_read_only:
+            session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
+        if not self.has_quoted_texts[statement.kind is StatementKind.DEFINITION]:
+            yield from self._check_quotes(session, statement)
+        if self.authorizer is None or statement.kind is StatementKind.EMPTY:
+            return False
+        is_hidden = yield from self._authorize(session, statement)
+        if is_hidden and statement.kind is not StatementKind.READ:
+            raise NotSupportedError(
+                "the authorizer has answered SQLITE_IGNORE, which the driver can follow only in a query: "
+                "answer SQLITE_OK or SQLITE_DENY"
+            )
+        return is_hidden
+
+    def _authorize(self, session: EngineSession, statement: Statement) -> Flow[bool]:
+        answers, pragmas = set(), set()
+
+        def record(action: int, *names: Any) -> int:
+            answers.add(answer := self.ask(action, *names))
+            if action == sqlite3.SQLITE_READ and names[0].lower().startswith("pragma_"):
+                pragmas.add(names[0].lower())
+            if action == sqlite3.SQLITE_PRAGMA and answer == sqlite3.SQLITE_OK:
+                return sqlite3.SQLITE_IGNORE  # to compile it is to run it
+            return answer
+
+        schema = yield from schema_of(session, is_confirmed=True)
+        with _sandbox_for(session, statement, schema) as sandbox:
+            unread = [
+                each
+                for each in sandbox.copy.missing
+                if _may_matter(each.name, each.table, statement)
+            ]
+            if unread:
+                raise NotSupportedError(
+                    f"the client's SQLite cannot read {unread[0].name}, so it cannot ask the authorizer: "
+                    "remove that with set_authorizer(None), and limit the permissions of the user"
+                )
+            if statement.kind in (StatementKind.READ, StatementKind.WRITE):
+                sandbox.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server
+            sandbox.compile(statement, record)
+        # SQLite asks for these only when they run.
+        for name in sorted(pragmas - schema.tables.keys()):
+            self.allow(sqlite3.SQLITE_PRAGMA, name.removeprefix("pragma_"))
+        match statement.tree:
+            case tree.Maintenance("VACUUM", into=None):
+                self.allow(sqlite3.SQLITE_ATTACH, "")
+            case tree.Maintenance("VACUUM", into=tree.Literal(str(file))):
+                self.allow(sqlite3.SQLITE_ATTACH, file)
+            case tree.Maintenance("VACUUM"):
+                self.allow(sqlite3.SQLITE_ATTACH, None)
+        return sqlite3.SQLITE_IGNORE in answers
+
+    def _check_quotes(self, session: EngineSession, statement: Statement) -> Flow[None]:
+        with fork_barrier():
+            import apsw
+
+        names = (each.name for each in statement.tree.walk(tree.Reference) if not each.table)
+        if all(name.quote != '"' for name in names):
+            return
+        options = (apsw.SQLITE_DBCONFIG_DQS_DDL, apsw.SQLITE_DBCONFIG_DQS_DML)
+        for is_confirmed in (False, True):  # another client may have added the column
+            schema = yield from schema_of(session, is_confirmed=is_confirmed)
+            with _sandbox_for(session, statement, schema) as sandbox:
+                for option, is_on in zip(options, self.has_quoted_texts.values(), strict=True):
+                    sandbox.sqlite.config(option, int(is_on))
+                try:
+                    sandbox.compile(statement)
+                    return
+                except DatabaseError as error:
+                    message = str(error)
+                finally:
+                    for option in options:
+                        sandbox.sqlite.config(option, 1)
+        if message.startswith("no such column"):  # the server words all other errors
+            raise statement_error(message)
+
+
+@contextmanager
+def _sandbox_for(
+    session: EngineSession, statement: Statement, schema: Schema
+) -> Iterator[ConnectionSandbox]:
+    """Return a block with the connection's sandbox, in which all exists that a statement may use."""
+    sandbox = session.client_state().open(session)
+    placement = Placement(statement, sandbox, schema)
+    has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
+    names = placement.shared if has_rows else schema.objects
+    sandbox.enforce_foreign_keys(bool(session.state.foreign_keys))
+    with sandbox.with_tables(schema, names, for_writes=statement.is_dml):
+        yield sandbox
+
+
+def _may_matter(name: str, table: str, statement: Statement) -> bool:
+    """Return whether an object that the copy lacks may take part. A query would fail without it."""
+    if statement.kind is StatementKind.WRITE and name != table:
+        return True  # a trigger or an index, which any write may reach
+    return any(each.text.lower() == name.lower() for each in statement.tree.walk(tree.Name))

@@ -1,0 +1,109 @@
+"""Show a program the catalog that it would find in its file: without the tables and triggers of the driver."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import lru_cache
+
+from pyrqlite._client_objects.stable_column_names import rewrite
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name, quote_text
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.statement import Statement, parse
+from pyrqlite._sql.text_edits import Edit
+
+# The tables that list objects, and their columns with names.
+_LISTS = {
+    "sqlite_master": ("name", "tbl_name"),
+    "sqlite_schema": ("name", "tbl_name"),
+    "sqlite_stat1": ("tbl",),
+    "pragma_table_list": ("name",),
+}
+
+
+def as_in_file(
+    statement: Statement, path: str | None, has_keys: bool, has_private: bool
+) -> str | None:
+    """Return SQL that tells what a statement would tell of a file; None if it does.
+
+    `path` is a redirected file. `has_keys` says whether the connection has foreign keys on, and
+    `has_private` whether it has TEMP objects or attached files.
+    """
+    if isinstance(statement.tree, tree.CreateView | tree.CreateTrigger):  # their text is stored
+        return None
+    return (_cached if statement.recurs else _rewrite)(statement, path, has_keys, has_private)
+
+
+def _rewrite(
+    statement: Statement, path: str | None, has_keys: bool, has_private: bool
+) -> str | None:
+    match statement.tree:
+        case tree.Pragma(name, argument) if name.folded == "table_list":
+            table = "" if argument is None else quote_text(argument)
+            query = f"SELECT * FROM pragma_table_list({table})"
+            if name.schema is not None:
+                query += f" WHERE schema = {quote_text(name.schema.folded)}"
+            statement = parse(query)
+        case tree.Pragma(name) if name.folded == "database_list" and path is not None:
+            return _databases(path, has_private)
+    edits = [edit for select in statement.tree.walk(tree.Select) for edit in _filters(select)]
+    if path is not None:
+        edits += _replace(statement.tree, "pragma_database_list", _databases(path, has_private))
+    if not has_keys:
+        edits += _replace(statement.tree, "pragma_foreign_keys", "SELECT 0 AS foreign_keys")
+    return rewrite(statement, edits).text + " FOR UPDATE" * statement.locks if edits else None
+
+
+_cached = lru_cache(1024)(_rewrite)
+
+
+def _databases(path: str, has_private: bool) -> str:
+    """The server would name its own file, and a program might open that."""
+    if has_private:
+        return f"SELECT seq, name, iif(seq, file, {quote_text(path)}) AS file FROM pragma_database_list"
+    return f"SELECT 0 AS seq, 'main' AS name, {quote_text(path)} AS file"
+
+
+def _replace(root: tree.Node, name: str, query: str) -> Iterator[Edit]:
+    for source in root.walk(tree.Source):
+        table = source.relation
+        if isinstance(table, tree.Table) and table.name.folded == name:
+            alias = "" if source.alias else f" AS {name}"
+            yield Edit(table.start, table.stop, f"({query}){alias}")
+
+
+def _filters(select: tree.Select) -> Iterator[Edit]:
+    """Add conditions. A subquery in place of the table would lack the rowid, by which programs sort."""
+    if select.from_ is None:
+        return
+    conditions = []
+    for source in _sources(select.from_):
+        if condition := _is_of_user(source):
+            if source.on is not None and "LEFT" in source.join:
+                yield from _and(source.on, condition)  # WHERE would drop the left row too
+            else:
+                conditions.append(condition)
+    if conditions and select.where is not None:
+        yield from _and(select.where, " AND ".join(conditions))
+    elif conditions:
+        yield Edit(select.from_.stop, select.from_.stop, f" WHERE {' AND '.join(conditions)}")
+
+
+def _sources(join: tree.From) -> Iterator[tree.Source]:
+    for source in join.sources:
+        yield from _sources(source.relation) if isinstance(source.relation, tree.From) else [source]
+
+
+def _is_of_user(source: tree.Source) -> str:
+    """Return the condition for the rows of a list of objects; nothing for another source."""
+    if not isinstance(table := source.relation, tree.Table):
+        return ""
+    alias = quote_name((source.alias or table.name.name).text)
+    return " AND ".join(
+        f"({alias}.{column} GLOB '{INTERNAL_PREFIX}*') IS NOT 1"
+        for column in _LISTS.get(table.name.folded, ())
+    )
+
+
+def _and(old: tree.Expression, condition: str) -> list[Edit]:
+    return [Edit(old.start, old.start, "("), Edit(old.stop, old.stop, f") AND {condition}")]

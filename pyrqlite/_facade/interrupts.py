@@ -1,0 +1,109 @@
+"""End the wait for a statement, because of `interrupt()` or of a progress handler.
+
+A write that was sent cannot be taken back. So it runs to its end, and the program learns its outcome.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from time import monotonic
+from typing import Any, TypeVar
+
+from pyrqlite._database.state.session import pending_writes
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._transport.sans_io import Flow, Send, Sleep, TransportError, interrupt
+from pyrqlite.errors import DatabaseError
+
+T = TypeVar("T")
+
+# The server does not tell its progress. SQLite takes about so long for an instruction.
+_SECONDS_PER_INSTRUCTION = 2e-8
+_FEWEST_INSTRUCTIONS = 5  # of any statement
+_LONGEST_SLEEP = 0.01
+
+
+class Interrupts:
+    """What can end the statements of a connection."""
+
+    def __init__(self) -> None:
+        self.calls = 0  # of `interrupt()`
+        self.handler: Callable[[], object] | None = None
+        self.instructions = 0  # between two calls of the handler
+
+
+class Progress:
+    """The progress of one statement."""
+
+    def __init__(self, interrupts: Interrupts) -> None:
+        self._interrupts = interrupts
+        self._earlier_calls = interrupts.calls
+        self._asked_at = monotonic()
+        self.is_stopped = False
+
+    def must_stop(self) -> bool:
+        """Return whether the statement has to end. If the handler is due, this calls it."""
+        handler, pause = (
+            self._interrupts.handler,
+            self._interrupts.instructions * _SECONDS_PER_INSTRUCTION,
+        )
+        self.is_stopped |= self._interrupts.calls != self._earlier_calls
+        if handler is not None and not self.is_stopped and monotonic() - self._asked_at > pause:
+            self._ask(handler)
+        return self.is_stopped
+
+    def _ask(self, handler: Callable[[], object]) -> None:
+        try:
+            self.is_stopped = bool(handler())
+        except Exception:  # as in `sqlite3`
+            self.is_stopped = True
+        self._asked_at = monotonic()
+
+    def watch(self, flow: Flow[T]) -> Flow[T]:
+        """Run a flow until the statement has to end. Then raise OperationalError, "interrupted"."""
+        handler = self._interrupts.handler
+        try:
+            if handler is not None and self._interrupts.instructions <= _FEWEST_INSTRUCTIONS:
+                self._ask(handler)
+            if self.is_stopped:
+                raise interrupted()
+            step = next(flow)
+            while True:
+                try:
+                    answer = yield from self._wait(step)
+                except GeneratorExit:
+                    raise
+                except BaseException as error:
+                    if not (self.is_stopped and isinstance(error, TransportError)):
+                        step = flow.throw(error)
+                        continue
+                if self.is_stopped:
+                    error = interrupted()
+                    interrupt(flow, step, error)
+                    raise error
+                step = flow.send(answer)
+        except StopIteration as stop:
+            return stop.value  # type: ignore[no-any-return]
+        finally:
+            flow.close()
+
+    def _wait(self, step: Any) -> Flow[Any]:
+        if pending_writes.get():
+            return (yield step)
+        if self._interrupts.calls != self._earlier_calls:
+            self.is_stopped = True
+            return None
+        if isinstance(step, Send) and step.request.kind.repeatable:
+            return (yield step._replace(request=step.request._replace(is_cancelled=self.must_stop)))
+        if not isinstance(step, Sleep):
+            return (yield step)
+        end = monotonic() + step.seconds
+        while (left := end - monotonic()) > 0 and not self.must_stop():
+            yield step._replace(seconds=min(left, _LONGEST_SLEEP))
+            if step.wakeup is not None and step.wakeup.done():
+                break
+        return None
+
+
+def interrupted() -> DatabaseError:
+    """Return the error of SQLite for a statement that was ended."""
+    return statement_error("interrupted")

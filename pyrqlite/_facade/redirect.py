@@ -1,0 +1,191 @@
+"""Let the standard `sqlite3` open a cluster in place of chosen files, in this process and in its children.
+
+Children get the routes in an environment variable. `_facade/startup/sitecustomize.py`, which Python finds on PYTHONPATH,
+reads it. The passwords are in another one: tools that print the environment hide it because of its name.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import shlex
+import sys
+import tempfile
+from contextlib import closing, suppress
+from functools import cache
+from typing import Any, Self
+
+import pyrqlite
+from pyrqlite._facade.database_paths import DatabaseName, Password, Route, redirected_path, routes
+from pyrqlite._facade.monkeypatch import PASSWORDS, VARIABLE, patch
+from pyrqlite._facade.placeholder_file import (
+    DELETED,
+    cluster_has_tables,
+    has_content,
+    hold,
+    is_unchanged,
+    leave_tombstone,
+    make_placeholder,
+    may_have_data,
+    noted_state,
+    state_of,
+    take_tombstone,
+    was_refused,
+)
+from pyrqlite.errors import InterfaceError, OperationalError, hides_locals
+from pyrqlite.options import split_password
+
+_STARTUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "startup")
+
+
+class Redirection:
+    """A file that is redirected. It ends with its `with` block, by `close`, or with the process."""
+
+    @hides_locals
+    def __init__(self, path: DatabaseName, url: str, password: Password = None) -> None:
+        self._path = os.path.realpath(os.fsdecode(path))
+        self._owner: int | None = None  # the process that ends it and warns
+        if not url.lower().startswith(("http://", "https://")):
+            raise InterfaceError(
+                "a file is redirected to a cluster: begin its URL with http:// or https://"
+            )
+        given = url
+        url, password_in_url = split_password(given)
+        if self._path in routes and routes[self._path].url == url:
+            return  # a child may run the same code as its parent
+        if self._path in routes or any(route.url == url for route in routes.values()):
+            raise InterfaceError(
+                f"{self._path} or its cluster is redirected already: a cluster holds one database"
+            )
+        with closing(pyrqlite.connect(given, password=password, autocommit=True)) as connection:
+            if os.path.realpath(connection.options.replica or "") == self._path:
+                raise InterfaceError(f"{self._path} is redirected: give replica another path")
+            scheme = connection.options.scheme
+            cluster = f"{scheme}://{','.join(node.netloc for node in connection.options.nodes())}"
+            is_new_here = _prepare_file(self._path, connection, cluster)
+        descriptor, marker = tempfile.mkstemp(prefix="pyrqlite-")
+        os.close(descriptor)
+        if take_tombstone(self._path) and is_new_here:  # the first connect will raise
+            state = DELETED
+        else:
+            state = state_of(self._path)
+            hold(self._path, state)
+        routes[self._path] = Route(url, password_in_url or password, marker, state)
+        _publish()
+        self._owner = os.getpid()
+        # It must not end there: other exit handlers may run later, and would write to the file.
+        atexit.register(self._report_in_owner)
+        remark = ", which has tables already" if is_new_here else ""
+        _say(f"{self._path} is redirected to {cluster}{remark}")
+
+    def close(self) -> None:
+        """End the redirection; open connections stay on the cluster. Warn if nobody has opened the path."""
+        atexit.unregister(self._report_in_owner)
+        if os.getpid() == self._owner:
+            self.report()
+            del routes[self._path]
+            _publish()
+            self._owner = None
+
+    def _report_in_owner(self) -> None:
+        if os.getpid() == self._owner:
+            self.report()
+
+    def report(self) -> None:
+        """Warn of what shows that the program's data is not on the cluster.
+
+        :meta private:
+        """
+        if self._owner is None:
+            return
+        route = routes[self._path]
+        noted, has_marker = noted_state(route), os.path.exists(route.marker)
+        is_told = was_refused(route)
+        with suppress(OSError):  # it is gone, or the program has become another user
+            os.remove(route.marker)
+        if has_marker and noted is None:
+            _say(
+                f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
+                "cluster: check the path"
+            )
+        if is_unchanged(self._path, known := noted or route.state):
+            return
+        if may_have_data(self._path):
+            _say(
+                f"warning: {self._path} has changed, so some data may not be on the cluster: another library "
+                "than sqlite3 has written it, or ATTACH, or a process without this environment"
+            )
+        elif known.size:
+            if not is_told:
+                leave_tombstone(self._path)
+            _say(
+                f"warning: {self._path} was deleted or replaced, but the cluster has kept its data"
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _say(message: str) -> None:
+    print(f"pyrqlite: {message}", file=sys.stderr, flush=True)
+
+
+def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> bool:
+    """Give a cluster with tables its placeholder. Return whether there was none.
+
+    Raises OperationalError if the program would begin anew, although its file has data.
+    """
+    from pyrqlite.admin._import.standalone_file import has_tables
+
+    if cluster_has_tables(connection):
+        is_missing = not has_content(path)
+        make_placeholder(path)
+        return is_missing
+    if may_have_data(path) and has_tables(path):
+        raise OperationalError(
+            f"{path} has data, and the cluster has none. Move it in first: "
+            f"pyrqlite load {cluster} {shlex.quote(path)}"
+        )
+    return False
+
+
+def _publish() -> None:
+    """Bring `sqlite3` and the environment up to date with the routes."""
+    patch()
+    others = [
+        each for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each != _STARTUP
+    ]
+    folders = ([_STARTUP] if routes else []) + ([] if others == [""] else others)
+    places = {path: (route.url, route.marker, route.state) for path, route in routes.items()}
+    passwords = {
+        path: password() if callable(password) else password
+        for path, (_, password, *_) in routes.items()
+        if password is not None
+    }
+    for name, value in (
+        (VARIABLE, places and json.dumps(places)),
+        (PASSWORDS, passwords and json.dumps(passwords)),
+        ("PYTHONPATH", os.pathsep.join(folders)),
+    ):
+        if value:
+            os.environ[name] = value
+        else:
+            os.environ.pop(name, None)
+
+
+@cache
+def guard_files() -> None:
+    """Keep modules from a redirected file which have taken `connect` from `sqlite3` before."""
+    sys.addaudithook(_refuse_file)
+
+
+def _refuse_file(event: str, arguments: tuple[Any, ...]) -> None:
+    if event == "sqlite3.connect" and (path := redirected_path(arguments[0])):
+        raise OperationalError(
+            f"{path} is redirected, but this module has taken its names from sqlite3 before that: call "
+            "redirect() before you import it, or start the program with `pyrqlite run`"
+        )

@@ -1,0 +1,374 @@
+"""The connection of `pyrqlite.sqlite3`: the driver's, with the methods that only `sqlite3` has."""
+
+from __future__ import annotations
+
+import io
+import os
+import sqlite3
+import sys
+import tempfile
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any, ClassVar, NoReturn, cast
+
+import pyrqlite
+from pyrqlite._client_objects.python_functions import Authorizer, Function
+from pyrqlite._engine.execute import execute
+from pyrqlite._engine.pragma_emulation import configure_foreign_keys
+from pyrqlite._facade.authorizer import Checks
+from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, init_connection
+from pyrqlite._facade.database_paths import DatabaseName, open_target, redirected_path
+from pyrqlite._facade.interrupts import Interrupts
+from pyrqlite._facade.placeholder_file import check_placeholder
+from pyrqlite._facade.sqlite3_cursor import Cursor
+from pyrqlite._facade.total_changes import TotalChanges
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.parameters import Parameters
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.statement import parse
+from pyrqlite.errors import hides_locals
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
+
+# The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
+_LIMITS = {
+    sqlite3.SQLITE_LIMIT_LENGTH: 1_000_000_000,
+    sqlite3.SQLITE_LIMIT_SQL_LENGTH: 1_000_000_000,
+    sqlite3.SQLITE_LIMIT_COLUMN: 2_000,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
+    sqlite3.SQLITE_LIMIT_VDBE_OP: 250_000_000,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG: 127,
+    sqlite3.SQLITE_LIMIT_ATTACHED: 10,
+    sqlite3.SQLITE_LIMIT_LIKE_PATTERN_LENGTH: 50_000,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32_766,
+    sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
+}
+# The options of `setconfig`, by SQLite's numbers: Python 3.11 has no names for them.
+_FOREIGN_KEYS, _LEGACY_ALTER_TABLE, _QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL = 1002, 1012, 1013, 1014
+_PRAGMAS = {_FOREIGN_KEYS: "foreign_keys", _LEGACY_ALTER_TABLE: "legacy_alter_table"}
+# The server's value, which no client can change: triggers, reset, writable schema, views.
+_FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
+# These tune or protect a local file, and change no result. With their defaults.
+_HARMLESS = dict.fromkeys((1004, 1005, 1006, 1007, 1008, 1010, 1016), False) | {1017: True}
+
+
+class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ignore[misc]  # all methods are the driver's
+    """The driver's connection, with the methods that only `sqlite3` has."""
+
+    _cursor_class: ClassVar[type[Cursor]] = Cursor
+    _interface = "pyrqlite.sqlite3"
+    # These hide those of the C part.
+    row_factory: Any = None
+    text_factory: Callable[[bytes], Any] = str
+
+    @hides_locals
+    def __init__(
+        self,
+        database: DatabaseName,
+        timeout: float = 5.0,
+        detect_types: int = 0,
+        isolation_level: str | None = "",
+        check_same_thread: bool = True,
+        factory: object = None,
+        cached_statements: int = 128,
+        uri: bool = False,
+        *,
+        autocommit: int = LEGACY_TRANSACTION_CONTROL,
+        **options: Any,
+    ) -> None:
+        """Open the connection: `connect` describes the arguments."""
+        init_connection(self)
+        if autocommit not in (True, False, LEGACY_TRANSACTION_CONTROL):
+            raise ValueError(
+                "autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL"
+            )
+        target = open_target(database, uri)
+        if target.path is not None:
+            check_placeholder(target.path)
+        options = {"password": target.password, **options}
+        if autocommit != LEGACY_TRANSACTION_CONTROL:
+            isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either
+        super().__init__(
+            make_options(
+                target.name,
+                lock_timeout=timeout,
+                detect_types=detect_types,
+                isolation_level=isolation_level,
+                autocommit=autocommit,
+                **options,
+            )
+        )
+        self.text_factory = str
+        self._path = target.path
+        self._trace: Callable[[str], object] | None = None
+        self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
+        self._total_changes = TotalChanges()
+        self._config = {**_HARMLESS}
+        if target.is_read_only:
+            self.execute("PRAGMA query_only = ON")
+        self.use_sqlite3_interface()
+        client = self.session.client_state()
+        client.is_read_only, client.is_redirected = target.is_read_only, redirected_path
+
+    def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
+        """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
+        if factory is None:
+            return super().cursor(None, *arguments, **options)  # type: ignore[call-overload]
+        with fork_barrier():
+            from pyrqlite._facade.proxy_classes import make_cursor
+
+        return make_cursor(self, self, factory)
+
+    def commit(self) -> None:
+        """Apply the open transaction. The errors are those of `pyrqlite.Connection.commit`."""
+        self._allow_end("COMMIT")
+        super().commit()
+
+    def rollback(self) -> None:
+        """Roll back the open transaction."""
+        self._allow_end("ROLLBACK")
+        super().rollback()
+
+    def _allow_end(self, verb: str) -> None:
+        if self.in_transaction:
+            self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
+
+    def watch(
+        self, operation: str, parameters: Parameters | None = None
+    ) -> Generator[list[Any], None, None]:
+        """Yield the rows of a query whenever they have changed, as `pyrqlite.Connection.watch` does.
+
+        Raises its errors, and those of an authorizer that denies or hides something.
+        """
+        self._check_for_server(operation)
+        return super().watch(operation, parameters)
+
+    def _check_for_server(self, query: str) -> None:
+        """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
+        if self.run(self._checks.check(self.session, parse(query))):
+            raise pyrqlite.NotSupportedError(
+                "the authorizer has answered SQLITE_IGNORE, which only execute() can follow"
+            )
+
+    @property
+    def total_changes(self) -> int:
+        """How many rows this connection has inserted, updated and deleted.
+
+        After a write whose count is not known, as to a virtual table, this is not an int. You can still subtract
+        and compare two values that have no such write between them. Any other use raises NotSupportedError.
+        """
+        return cast(int, self._total_changes.read(self.session))
+
+    def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
+        """Have a function called with each statement, before it runs."""
+        self._trace = trace_callback
+
+    def _call_trace(self, statement: str) -> None:
+        """Call the function that `set_trace_callback` has set. Its errors do not stop the program."""
+        if self._trace is not None:
+            with suppress(Exception):  # as in `sqlite3`
+                self._trace(statement)
+
+    # Copies of the database
+
+    @contextmanager
+    def _backup_file(self) -> Iterator[str]:
+        """Copy the database to a temporary file.
+
+        Raises ProgrammingError if a transaction is open, since its writes would be missing.
+        """
+        if self.in_transaction:
+            raise pyrqlite.ProgrammingError("the server makes the copy: commit or roll back first")
+        with tempfile.TemporaryDirectory() as folder:
+            file = os.path.join(folder, "copy.db")
+            self.admin.backup(file, fmt="delete")
+            yield file
+
+    @contextmanager
+    def _copy(self) -> Iterator[Path]:
+        """Copy the database to a temporary file, without the tables of the driver."""
+        with fork_barrier():
+            from pyrqlite.admin._import.standalone_file import make_plain
+
+        with self._backup_file() as file:
+            make_plain(file)
+            yield Path(file)
+
+    def backup(self, target: Any, **options: Any) -> None:
+        """Copy the database to a connection of `sqlite3`, or of this module. `options` are those of `sqlite3`.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup` and `Admin.load`.
+        """
+        # The standard library only copies pages here: its SQLite may be too old to read the schema.
+        with self._copy() as file, closing(StandardConnection(file)) as copy:
+            copy_pages(copy, target, options)
+
+    def iterdump(self, *, filter: str | None = None) -> Generator[str, None, None]:
+        """Yield the statements that make the same database. `filter` is a LIKE pattern for names.
+
+        Raises ProgrammingError if a transaction is open, DatabaseError if the authorizer does not let it read all
+        of these tables, and the errors of `Admin.backup`.
+        """
+        with fork_barrier():
+            from pyrqlite.admin._backup.sql_dump import dump
+
+        if self._checks.authorizer is not None:
+            for name in ("sqlite_master", *self._tables(filter or "%")):
+                self._check_for_server(f"SELECT * FROM {quote_name(name)}")
+        with self._backup_file() as file:
+            yield from dump(file, like=filter or "%")
+
+    def _tables(self, pattern: str) -> list[str]:
+        query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name LIKE ? AND name NOT GLOB ?"
+        flow = execute(self.session, query, (pattern, f"{INTERNAL_PREFIX}*"), self.defaults)
+        return [name for [name] in self.run(flow).rows]
+
+    def serialize(self, *, name: str = "main") -> bytes:
+        """Return the database as the bytes of a SQLite file.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
+        """
+        _check_main(name)
+        self._checks.allow(sqlite3.SQLITE_PRAGMA, "page_count")  # as SQLite asks
+        with self._copy() as file:
+            return file.read_bytes()
+
+    def deserialize(self, data: Any, /, *, name: str = "main") -> None:
+        """Replace the database by the bytes of a SQLite file, for all clients.
+
+        Raises ProgrammingError if a transaction is open, and the errors of `Admin.load`.
+        """
+        _check_main(name)
+        _load(self, io.BytesIO(data))
+
+    def getlimit(self, category: int, /) -> int:
+        """Return a limit of SQLite, such as `SQLITE_LIMIT_VARIABLE_NUMBER`; ProgrammingError if there is none."""
+        if category not in _LIMITS:
+            raise pyrqlite.ProgrammingError("'category' is out of bounds")
+        return _LIMITS[category]
+
+    def setlimit(self, category: int, limit: int, /) -> int:
+        """Return the limit, and do not change it: it belongs to the server."""
+        return self.getlimit(category)
+
+    if sys.version_info >= (3, 12):
+
+        def getconfig(self, op: int, /) -> bool:
+            """Return an option of `setconfig`; ValueError if there is none."""
+            if op in _PRAGMAS:
+                return bool(pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]}").fetchone()[0])
+            if op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
+                return self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL]
+            if op not in _FIXED and op not in self._config:
+                raise ValueError(f"unknown config 'op': {op}")
+            return (_FIXED | self._config)[op]
+
+        def setconfig(self, op: int, enable: bool = True, /) -> bool:
+            """Set an option such as `SQLITE_DBCONFIG_DQS_DML`. Those that only tune or protect a file do nothing.
+
+            Raises NotSupportedError if the server would have to change, and ValueError if there is no such option.
+            """
+            enable = bool(enable)
+            if op == _FOREIGN_KEYS:
+                self.run(configure_foreign_keys(self.session, enable, self.defaults))
+            elif op in _PRAGMAS:
+                pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]} = {enable:d}")
+            elif op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
+                self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL] = enable
+            elif op in self._config:
+                self._config[op] = enable
+            elif self.getconfig(op) != enable:
+                raise pyrqlite.NotSupportedError(
+                    f"the option {op} is the same for all clients of a cluster: leave it as it is"
+                )
+            return enable
+
+    # What calls the program
+
+    def create_function(
+        self, name: str, narg: int, func: Any, *, deterministic: bool = False
+    ) -> None:
+        """Define a function for queries and writes. The client computes it. With None for `func`, remove it.
+
+        A statement raises OperationalError if it uses the function on too many rows, or in a trigger or an index.
+        """
+        self._define(name, narg, Function("scalar", func, deterministic))
+
+    def create_aggregate(self, name: str, n_arg: int, aggregate_class: Any) -> None:
+        """Define an aggregate function, within the limits of `create_function`."""
+        self._define(name, n_arg, Function("aggregate", aggregate_class))
+
+    def create_window_function(self, name: str, num_params: int, aggregate_class: Any, /) -> None:
+        """Define a window function, within the limits of `create_function`."""
+        self._define(name, num_params, Function("window", aggregate_class))
+
+    def create_collation(self, name: str, callback: Any, /) -> None:
+        """Define a collation, within the limits of `create_function`."""
+        if callback is not None and not callable(callback):
+            raise TypeError("parameter must be callable")
+        self._define(name, None, Function("collation", callback))
+
+    def _define(self, name: str, count: int | None, function: Function) -> None:
+        self.session.client_state().define(name, count, function)
+
+    def set_authorizer(self, authorizer_callback: Authorizer | None) -> None:
+        """Have a function allow or deny the actions of each statement. That costs one more read for each.
+
+        A statement raises NotSupportedError if the function answers SQLITE_IGNORE and it is not a query.
+        """
+        self.session  # noqa: B018
+        self._checks.authorizer = authorizer_callback
+
+    def set_progress_handler(self, progress_handler: Callable[[], Any] | None, n: int) -> None:
+        """Have a function called while a statement waits for the server. If it returns True, that `interrupt`s.
+
+        It is called after the time that SQLite takes for `n` instructions, but at most 100 times a second.
+        """
+        self.session  # noqa: B018
+        self._interrupts.handler = progress_handler if n > 0 else None
+        self._interrupts.instructions = n
+
+    def interrupt(self) -> None:
+        """Let the statements that other threads run now raise OperationalError. A write that was sent goes on."""
+        self.session  # noqa: B018
+        self._interrupts.calls += 1
+
+    def enable_load_extension(self, enable: bool, /) -> None:
+        """Do nothing: rqlited loads extensions when it starts, with -extensions-path."""
+
+    def load_extension(self, name: str, /, **options: Any) -> None:
+        """Do nothing: rqlited loads extensions when it starts, with -extensions-path."""
+
+    def blobopen(self, table: str, column: str, row: int, /, **options: Any) -> NoReturn:
+        """Raise NotSupportedError: a value is read and written as a whole."""
+        raise pyrqlite.NotSupportedError(
+            "a blob cannot be opened on a cluster: read it with SELECT, a part of it with substr(), and write it "
+            "with UPDATE"
+        )
+
+
+def _check_main(name: str) -> None:
+    if name.lower() != "main":
+        raise pyrqlite.OperationalError(f"unknown database {name}")
+
+
+def _load(target: pyrqlite.Connection, file: Path | io.BytesIO) -> None:
+    if isinstance(target, Connection) and target._checks.is_read_only:
+        raise statement_error("attempt to write a readonly database")
+    target.admin.load(file)
+
+
+def copy_pages(source: StandardConnection, target: Any, options: Mapping[str, Any]) -> None:
+    """Copy the database of a standard connection to that of any connection."""
+    if not isinstance(target, pyrqlite.Connection):
+        StandardConnection.backup(source, target, **options)
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "image.db")
+        with closing(StandardConnection(file)) as image:
+            StandardConnection.backup(source, image, **options)
+        _load(target, file)

@@ -1,0 +1,217 @@
+"""The cursor of `pyrqlite.sqlite3`. It adds the authorizer, interrupts and the values of that module."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self
+
+import pyrqlite
+from pyrqlite._database.leases import release_locks
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._engine.transaction_control import commit_open, rollback
+from pyrqlite._facade.adapters import adapted, converted, converters_of
+from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, StandardCursor
+from pyrqlite._facade.catalog_filter import as_in_file
+from pyrqlite._facade.interrupts import Progress
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._sql.template import Template, bind_template
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import OperationalError
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
+from pyrqlite.types import Converter
+
+# Set the fields of a cursor's C part, which `sqlite3.Row` reads.
+
+
+class _Scratch(StandardConnection):
+    def __del__(self) -> None:
+        self.close()  # not earlier: programs write when they exit
+
+
+class _Describer:
+    """An empty database that belongs to the C part of all cursors, and runs nothing but `describe`."""
+
+    _lock: Any
+
+    def __init__(self) -> None:
+        with_lock(self, _Describer._open)
+        self._open()
+
+    def _open(self) -> None:
+        self._connection = _Scratch(":memory:", isolation_level=None, check_same_thread=False)
+        self._answer = sqlite3.SQLITE_DENY
+        self._connection.set_authorizer(lambda *_: self._answer)
+
+    def init_cursor(self, cursor: StandardCursor) -> None:
+        """Set the fields of a cursor's C part."""
+        with self._lock:
+            StandardCursor.__init__(cursor, self._connection)
+            self._connection.cursor()  # only this call forgets the cursors that are gone
+
+    def describe(self, cursor: StandardCursor, names: Sequence[str]) -> None:
+        """Give a cursor's C part these columns. `sqlite3.Row` reads its keys there."""
+        columns = ",".join(f"NULL AS {quote_name(name)}" for name in names)
+        with self._lock:
+            self._answer = sqlite3.SQLITE_OK
+            try:
+                StandardCursor.execute(cursor, f"SELECT {columns} WHERE 0")
+            finally:
+                self._answer = sqlite3.SQLITE_DENY
+
+
+_describer = _Describer()
+init_cursor, describe = _describer.init_cursor, _describer.describe
+
+
+if TYPE_CHECKING:
+    from pyrqlite._facade.sqlite3_connection import Connection
+
+
+class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  # all methods are the driver's
+    """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
+
+    _connection: Connection
+    _reads_at_once = False
+    # The names that its C part has.
+    _described: tuple[str, ...] | None = None
+    # These hide those of the C part.
+    rowcount = -1
+    row_factory: Any = None
+
+    def __init__(self, connection: Connection, options: CallOptions | None = None) -> None:
+        init_cursor(self)
+        super().__init__(connection, options)
+
+    def _execute(
+        self, operation: str | Template, parameters: Any, options: Mapping[str, Any]
+    ) -> Flow[Self]:
+        if not isinstance(operation, str):
+            operation, parameters = bind_template(operation, parameters)
+        self._begin(operation, options)
+        statement = parse(operation)
+        self._connection._call_trace(operation)
+        parameters = adapted(statement.placeholders, parameters)
+        yield from self._watched(statement, self._run(operation, parameters, options))
+        return self
+
+    def _executemany(
+        self, operation: str, rows: Iterable[Any], options: Mapping[str, Any]
+    ) -> Flow[Self]:
+        self._begin(operation, options)
+        statement = parse(operation)
+        self._connection._call_trace(operation)
+        rows = map(partial(adapted, statement.placeholders), rows)
+        yield from self._watched(statement, self._run_many(statement, rows, options))
+        return self
+
+    def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
+        options_of_call = super()._begin(operation, options)
+        self._connection._total_changes.hide_from(self._connection.session, str(operation))
+        return options_of_call
+
+    def _watched(self, statement: Statement, run: Flow[None]) -> Flow[None]:
+        """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
+        progress, client = (
+            Progress(self._connection._interrupts),
+            self._connection.session.client_state(),
+        )
+        outer, client.must_stop = client.must_stop, progress.must_stop
+        try:
+            yield from progress.watch(run)
+        except OperationalError:
+            if progress.is_stopped and statement.kind is StatementKind.WRITE:
+                rollback(self._connection.session)
+                yield from release_locks(self._connection.session)
+            raise
+        finally:
+            client.must_stop = outer
+
+    def _run(self, text: str, parameters: Any, options: Mapping[str, Any]) -> Flow[None]:
+        connection, statement = self._connection, parse(text)
+        session, client = connection.session, connection.session.client_state()
+        authorizer = connection._checks.ask if (yield from self._check(statement)) else None
+        has_keys = bool(session.state.foreign_keys)
+        if authorizer is None:
+            text = as_in_file(statement, connection._path, has_keys, client.has_tables) or text
+        run = partial(super()._execute, text, parameters, options)
+        outer, client.authorizer = client.authorizer, authorizer  # a function may run a statement
+        try:
+            if options.get("queue", self._defaults.queue):
+                yield from run()
+            else:
+                yield from connection._total_changes.counted(session, statement, run)
+        finally:
+            client.authorizer = outer
+
+    def _run_many(
+        self, write: Statement, rows: Iterable[Any], options: Mapping[str, Any]
+    ) -> Flow[None]:
+        yield from self._check(write)
+        yield from super()._executemany(write.text, rows, options)
+
+    def _check(self, statement: Statement) -> Flow[bool]:
+        """Raise the error of a statement that may not run. Return whether the authorizer hides some of it."""
+        connection = self._connection
+        session, checks = connection.session, connection._checks
+        if not checks.has_any:
+            return False
+        is_hidden = yield from checks.check(session, statement)
+        may_begin = session.mode.like_sqlite3 and not session.mode.autocommit
+        if may_begin and statement.kind is StatementKind.WRITE and not connection.in_transaction:
+            checks.allow(sqlite3.SQLITE_TRANSACTION, "BEGIN")
+        return is_hidden
+
+    # Scripts
+
+    def _executescript(self, script: str) -> Flow[Self]:
+        connection = self._connection
+        self._begin(script, {})
+        is_legacy = connection.autocommit == LEGACY_TRANSACTION_CONTROL
+        # Only LEGACY_TRANSACTION_CONTROL commits before a script.
+        if not is_legacy and (connection.in_transaction or not connection.autocommit):
+            yield from self._one_by_one(script)
+        elif connection._checks.has_any:
+            session, mode = connection.session, connection.session.mode
+            connection._allow_end("COMMIT")
+            yield from commit_open(session)
+            session.mode = replace(mode, autocommit=True)
+            try:
+                yield from self._one_by_one(script)
+            finally:
+                session.mode = mode
+        else:
+            connection._call_trace(script)
+            yield from Progress(connection._interrupts).watch(super()._executescript(script))
+        return self
+
+    def _one_by_one(self, script: str) -> Flow[None]:
+        cursor = Cursor(self._connection)  # nobody sees the results
+        for statement in split(script):
+            yield from cursor._execute(statement, None, {})
+
+    # Rows
+
+    def _result(self) -> Sequence[Any]:
+        self._check_open()
+        return self._rows or ()
+
+    def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
+        return converted(outcome, self._detect_types) if self._detect_types else outcome.rows
+
+    def _converters(self) -> Sequence[Converter | None]:
+        return converters_of(self._columns or (), self._detect_types)
+
+    def fetchone(self) -> Any:
+        """Return the next row, or None if there is none."""
+        return next(iter(self.fetchmany(1)), None)
+
+    def _make_rows(self, rows: list[Any]) -> list[Any]:
+        if rows and self.row_factory is not None and self._described != self.column_names:
+            describe(self, self.column_names)
+            self._described = self.column_names
+        return super()._make_rows(rows)

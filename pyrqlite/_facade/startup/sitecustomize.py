@@ -1,0 +1,55 @@
+"""Redirect the files of the parent process. Python runs this when it starts.
+
+It may be any Python, also one without the driver, so the syntax here is old.
+"""
+
+import json
+import os
+import sys
+
+
+def _refuse_files(paths: "list[str]", reason: str) -> None:
+    """Without the driver the program may run, but it must not write to a file in place of the cluster."""
+
+    def refuse(event: str, arguments: "tuple[str, ...]") -> None:
+        if event == "sqlite3.connect":
+            name = os.fsdecode(arguments[0])
+            name = name[5:].partition("?")[0] if name.startswith("file:") else name
+            if os.path.realpath(name) in paths:
+                raise RuntimeError(
+                    f"{name} is redirected, but {sys.executable} cannot import pyrqlite ({reason}): "
+                    "install it in the environment of the program"
+                )
+
+    sys.addaudithook(refuse)
+
+
+def _redirect(routes: str) -> None:
+    try:
+        from pyrqlite._facade.monkeypatch import inherit
+    except Exception as error:  # also a SyntaxError of an old Python
+        _refuse_files(list(json.loads(routes)), str(error))
+    else:
+        inherit()
+
+
+def _run_hidden_module() -> None:
+    """Run the `sitecustomize` that Python would have found without this folder."""
+    folder = os.path.dirname(os.path.abspath(__file__))
+    sys.path[:] = [each for each in sys.path if os.path.abspath(each) != folder]
+    this = sys.modules.pop(__name__)
+    try:
+        __import__(__name__)
+    except ModuleNotFoundError as error:
+        if error.name != __name__:
+            raise
+    finally:
+        sys.modules.setdefault(__name__, this)
+
+
+if __name__ == "sitecustomize":
+    try:
+        _run_hidden_module()
+    finally:
+        if os.environ.get("PYRQLITE_REDIRECTS"):
+            _redirect(os.environ["PYRQLITE_REDIRECTS"])

@@ -1,0 +1,90 @@
+"""`Connection.total_changes`, also for programs that read it before and after each statement."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable
+from typing import Any, NoReturn
+
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.implicit_transaction import in_own_transaction
+from pyrqlite._plan.determinism.freeze import unknown_state
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.replaced_builtins import operations_in
+from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import Error, SerializationError
+
+
+def _between_two(operation: Callable[[int, int], Any]) -> Callable[..., Any]:
+    def apply(self: PartialCount, other: object) -> Any:
+        if not isinstance(other, PartialCount) or other._gap is not self._gap:
+            self._refuse()
+        return operation(self._count, other._count)
+
+    return apply
+
+
+class PartialCount:
+    """The count since a write whose own count is not known: the gap.
+
+    Two with the same gap can be subtracted and compared. Any other use raises NotSupportedError.
+    """
+
+    def __init__(self, gap: object, count: int) -> None:
+        self._gap, self._count = gap, count
+
+    def _refuse(self, *_: object) -> NoReturn:
+        raise unknown_state("total_changes")
+
+    __sub__ = _between_two(operator.sub)
+    __eq__, __ne__ = _between_two(operator.eq), _between_two(operator.ne)
+    __lt__, __le__ = _between_two(operator.lt), _between_two(operator.le)
+    __gt__, __ge__ = _between_two(operator.gt), _between_two(operator.ge)
+    __index__ = __bool__ = __str__ = __format__ = __add__ = __radd__ = __rsub__ = _refuse
+
+
+class TotalChanges:
+    """The count of one connection."""
+
+    def __init__(self) -> None:
+        self._is_read = False
+        self._gap: object | None = None
+
+    def read(self, session: EngineSession) -> int | PartialCount:
+        """Return the count. After a gap, the connection counts from 0 again."""
+        self._is_read = True
+        if session.state.total_changes is None:
+            session.state.total_changes, self._gap = 0, object()
+        count = session.state.total_changes
+        return count if self._gap is None else PartialCount(self._gap, count)
+
+    def hide_from(self, session: EngineSession, sql: str) -> None:
+        """Keep a count that has a gap from the SQL function `total_changes()`."""
+        trees = () if self._gap is None else (parse(text).tree for text in split(sql))
+        if any("total_changes" in operations_in(each) for each in trees):
+            session.state.total_changes = None
+
+    def counted(
+        self, session: EngineSession, statement: Statement, run: Callable[[], Flow[object]]
+    ) -> Flow[None]:
+        """Run a statement. Only a transaction counts the rows of triggers and foreign keys, so it may get one."""
+        if not (yield from self._needs_transaction(session, statement)):
+            yield from run()
+            return
+        try:
+            yield from in_own_transaction(session, lambda _: run())
+        except Error as error:
+            if not isinstance(error, SerializationError):
+                # The statement has counted its rows, but the commit may have failed.
+                session.state.changes = session.state.total_changes = None
+            raise
+
+    def _needs_transaction(self, session: EngineSession, statement: Statement) -> Flow[bool]:
+        is_alone = session.mode.autocommit and session.transaction is None
+        if not (self._is_read and is_alone and statement.kind is StatementKind.WRITE):
+            return False
+        write = WritePlan.of(statement, (yield from current_schema(session)))
+        # A transaction cannot keep the rows before a failure.
+        return write.counts.has_side_effects and write.resolution != "FAIL"

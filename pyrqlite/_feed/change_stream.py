@@ -1,0 +1,254 @@
+"""Turn the log into a feed: changed rows in the order of the log, and after each reset all rows of its table.
+
+A reset is handled at its place in the log, and earlier changes of its table are left out. Each change gets the
+position from which all later ones would come again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from pyrqlite._database.delivery.exactly_once import MOST_PREPARATIONS
+from pyrqlite._database.schema_loader import renewed_schema
+from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.system_tables.capture_triggers import (
+    LoggedTable,
+    has_log,
+    logged_table,
+    logged_tables,
+)
+from pyrqlite._feed.enable_tracking import track
+from pyrqlite._feed.initial_snapshot import in_copy_order, read_copy
+from pyrqlite._feed.log_reader import LAST_ROW, LogReader, NewSchemaError, Page, Position
+from pyrqlite._feed.position import Copy, FeedPosition
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import AccessDeniedError, OperationalError, PositionLostError, ProgrammingError
+from pyrqlite.row import Row
+
+# Who migrates renews the triggers in the next request. A user who may only read waits for that, so many seconds.
+_RENEWAL_PAUSES = (0.1, 0.4, 1.5, 3.0)
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """The latest state of a row, or the reset of a table."""
+
+    #: The name of the table, as the schema spells it.
+    table: str
+    #: The values of the primary key, or the rowid if there is none. It is empty for a reset.
+    key: tuple[Any, ...]
+    #: All columns, as they are stored. None if the row is gone, and for a reset.
+    row: Row | None
+    #: Forget all rows of this table. Those that it has follow.
+    is_reset: bool
+    #: Save it when you have handled this change, and pass it as `after`.
+    position: str
+
+
+class _Entry(NamedTuple):
+    """A change without its position."""
+
+    table: str
+    key: tuple[Any, ...] = ()
+    row: Row | None = None
+
+    def at(self, position: FeedPosition) -> Change:
+        return Change(self.table, self.key, self.row, not self.key, position.text())
+
+
+class _FeedTable:
+    """What the feed fetches of a table: also its generated columns."""
+
+    def __init__(self, table: Table) -> None:
+        self.name = table.name
+        self.column_names = tuple(column.name for column in table.columns)
+        logged, order = logged_table(table), in_copy_order(table)
+        rowid = tuple(name for name in order.key if name not in self.column_names)
+        columns = self.column_names + rowid
+        self.logged, self.order = logged._replace(columns=columns), order._replace(columns=columns)
+        self.has_key, self.is_copied_by_rowid = bool(table.primary_key), bool(rowid)
+
+    def entry(self, values: tuple[Any, ...]) -> _Entry:
+        row = Row(self, values[: len(self.column_names)])
+        return _Entry(self.name, _key_in(values, self.logged), row)
+
+
+def _key_in(values: tuple[Any, ...], table: LoggedTable) -> tuple[Any, ...]:
+    return tuple([values[table.columns.index(name)] for name in table.key])
+
+
+class FeedReader:
+    """Reads a feed in batches. If a read fails or is interrupted, the next one goes on without a gap."""
+
+    def __init__(self, after: str | None, tables: Sequence[str] | None) -> None:
+        self._names = None if tables is None else tuple(sorted({*map(fold, tables)}))
+        self._tables: dict[str, _FeedTable] = {}
+        # None until the schema is loaded, and when it has changed.
+        self._log: LogReader | None = None
+        # The schema was loaded after the reset with this `seq`.
+        self._known_reset = 0
+        self.position = None if after is None else self._continued(FeedPosition.parse(after))
+
+    def _continued(self, position: FeedPosition) -> FeedPosition:
+        had, names = position.tables, self._names
+        if had is not None and (names is None or not {*names}.issubset(had)):
+            raise PositionLostError(
+                f"the position is of a feed that follows only {', '.join(had)}, so it lacks the rows of other "
+                "tables. Name the same tables, or begin again without a position"
+            )
+        return position._replace(tables=names)
+
+    def read(self, session: Session) -> Flow[tuple[list[Change], bool]]:
+        """Return the next changes, perhaps none, and whether the log has no more."""
+        for _ in range(MOST_PREPARATIONS):
+            try:
+                if self._log is None or self.position is None:
+                    self.position, self._log = yield from self._follow_schema(session)
+                position = self.position
+                if position.copy is None and position.may_be_renumbered:
+                    position = FeedPosition(position.log, self._names, Copy("", "without key"))
+                if position.copy is None:
+                    page = yield from self._log.read_page(session, position.log)
+                    changes, self.position = self._changes_in(page, position)
+                    has_more = self.position.copy is not None or self.position.log != page.position
+                    return changes, page.is_end and not has_more
+                changes, self.position = yield from self._copy(session, position, position.copy)
+                return changes, False
+            except NewSchemaError:
+                self._log = None
+        raise OperationalError("the schema changes too often to read the feed: try again later")
+
+    def _follow_schema(self, session: Session) -> Flow[tuple[FeedPosition, LogReader]]:
+        """Load the schema. Return the position for that, and a reader of its tables."""
+        schema = yield from _schema_with_triggers(session)
+        position = self.position
+        if position is None:
+            for name in self._names or ():
+                if name not in logged_tables(schema):
+                    schema = yield from track(session, name)
+            position = FeedPosition(
+                (yield from _end(session, schema)), self._names, Copy("", "all")
+            )
+        logged = logged_tables(schema)
+        for name in self._names or ():
+            if name in schema.tables and name not in logged:
+                raise PositionLostError(
+                    f"{name} is not tracked any more, so its changes are missing. Begin again without a position"
+                )
+        self._tables = {
+            name: _FeedTable(schema.tables[name])
+            for name in sorted(logged)
+            if self._names is None or name in self._names
+        }
+        if position.log.schema_version != schema.version:
+            copy = position.copy
+            if copy and copy.table in self._tables and self._tables[copy.table].is_copied_by_rowid:
+                copy = copy._replace(after=None)
+            log = position.log._replace(schema_version=schema.version)
+            position = FeedPosition(log, self._names, copy, may_be_renumbered=True)
+        return position, LogReader({name: each.logged for name, each in self._tables.items()})
+
+    def _check_resets(self, resets: Mapping[str, int]) -> None:
+        """Raise NewSchemaError for a new reset: after a restore, another schema may have the same version."""
+        if (last := max(resets.values(), default=0)) > self._known_reset:
+            self._known_reset = last
+            raise NewSchemaError
+
+    def _changes_in(self, page: Page, before: FeedPosition) -> tuple[list[Change], FeedPosition]:
+        """Return the changes of a page up to its first reset, and the position after them."""
+        self._check_resets(page.resets)
+        resets = sorted(
+            (seq, name)
+            for name, seq in page.resets.items()
+            if self._names is None or fold(name) in self._names
+        )
+        stop = min([page.position.seq, *(seq for seq, _ in resets)])
+        # If the changes of a half handled row are others now, a later row of the log gives them all again.
+        entries = sorted(
+            (seq, number, entry)
+            for name in page.changes.keys() - {fold(name) for _, name in resets}
+            for seq, of_row in groupby(self._entries(page, name), itemgetter(0))
+            for number, (_, entry) in enumerate(of_row)
+            if seq <= stop and (seq - 1, number) >= (before.log.seq, before.handled)
+        )
+
+        def at(seq: int, handled: int = 0) -> FeedPosition:
+            return before._replace(log=page.position._replace(seq=seq), handled=handled)
+
+        after = at(stop)
+        if resets and resets[0][0] == stop:
+            name = resets[0][1]
+            entries.append((stop, 0, _Entry(name)))
+            table = self._tables.get(fold(name))
+            if table is not None and table.name == name:
+                after = after._replace(copy=Copy(fold(name), "one", ()))
+        # Each position is that before the next change.
+        positions = [*(at(seq - 1, number) for seq, number, _ in entries[1:]), after]
+        return [
+            entry.at(each) for (*_, entry), each in zip(entries, positions, strict=False)
+        ], after
+
+    def _entries(self, page: Page, name: str) -> Iterator[tuple[int, _Entry]]:
+        table = self._tables[name]
+        for seq, key, values in page.changes[name]:
+            entry = None if values is None else table.entry(values)
+            if entry is None or entry.key != key:  # the key 'a' may have become 'A'
+                yield seq, _Entry(table.name, key)
+            if entry is not None:
+                yield seq, entry
+
+    def _copy(
+        self, session: Session, before: FeedPosition, copy: Copy
+    ) -> Flow[tuple[list[Change], FeedPosition]]:
+        """Return the next rows of the tables that are being copied, and the position after them."""
+        name = next(self._to_copy(copy), None)
+        if name is None:
+            return [], before._replace(copy=None)
+        table, after = self._tables[name], copy.after if name == copy.table else None
+        head, rows, is_end = yield from read_copy(session, before.log, table.order, after or ())
+        self._check_resets(head.resets)
+        log = head.end._replace(seq=before.log.seq)
+
+        def at(table: str, after: tuple[Any, ...] | None) -> FeedPosition:
+            return before._replace(log=log, copy=Copy(table, copy.which, after))
+
+        following = at(f"{name}\0", None)
+        if name in map(fold, head.resets):  # it is copied when the feed gets there
+            return [], following
+        changes = [_Entry(table.name).at(at(name, ()))] if after is None else []
+        changes += (table.entry(row).at(at(name, _key_in(row, table.order))) for row in rows)
+        return changes, following if is_end else at(name, _key_in(rows[-1], table.order))
+
+    def _to_copy(self, copy: Copy) -> Iterator[str]:
+        for name, table in self._tables.items():
+            is_included = copy.which == "all" or (copy.which == "without key" and not table.has_key)
+            if name == copy.table or (name > copy.table and is_included):
+                yield name
+
+
+def _schema_with_triggers(session: Session) -> Flow[Schema]:
+    for pause in _RENEWAL_PAUSES:
+        try:
+            return (yield from renewed_schema(session))
+        except AccessDeniedError as error:
+            if error.permission != "execute":
+                raise
+        yield Sleep(pause)
+    return (yield from renewed_schema(session))
+
+
+def _end(session: Session, schema: Schema) -> Flow[Position]:
+    """Return the position at the end of the log."""
+    if not has_log(schema):
+        raise ProgrammingError(
+            "no table is tracked: name the tables that you want to follow, or track all by `admin.track()` or "
+            "`pyrqlite track`"
+        )
+    [result] = (yield from send_query(session, [LAST_ROW], "linearizable")).results
+    return Position.at_end(result.check().values[0], schema.version)

@@ -1,0 +1,55 @@
+"""Begin and end to track tables."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+
+from pyrqlite._database.delivery.write_request import WriteForm
+from pyrqlite._database.schema_loader import renewed_schema
+from pyrqlite._database.state.session import Session, call_options
+from pyrqlite._database.system_tables import tracked_tables, version_table
+from pyrqlite._database.system_tables.capture_triggers import triggers_of
+from pyrqlite._database.writes.autocommit import check_all, send_with_versions
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
+from pyrqlite._protocol.messages import Item
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import ProgrammingError
+
+
+def track(session: Session, table: str | None = None) -> Flow[Schema]:
+    """Give a table its triggers; for None, all tables, also later ones. Return the schema after that.
+
+    The database also gets its number. `schema_cache.tracked_names.has_all` tells whether all are tracked already.
+    Raises ProgrammingError if the table cannot be tracked, AccessDeniedError without `query` and `execute`.
+    """
+    schema = yield from renewed_schema(session)
+    if table is not None:
+        found = schema.table(table)
+        if found is None and schema.view(table) is None:
+            raise ProgrammingError(f"no such table: {table}")
+        if found is None or not triggers_of(found):
+            raise ProgrammingError(
+                f"{table} cannot be tracked: that needs an ordinary table with a primary key or a rowid. "
+                "For a view or a virtual table, track the tables from which it gets its rows"
+            )
+        table = found.name
+    naming = version_table.name_database(secrets.randbits(53) + 1)
+    return (yield from _change_names(session, [*tracked_tables.track(table), naming]))
+
+
+def untrack(session: Session, table: str | None = None) -> Flow[Schema]:
+    """Drop the triggers of a table; for None, of all tables. The log goes with the last of them."""
+    yield from renewed_schema(session)  # a renamed table gets its name
+    return (yield from _change_names(session, tracked_tables.untrack(table)))
+
+
+def _change_names(session: Session, items: Sequence[Item]) -> Flow[Schema]:
+    options = call_options(session.options)
+    form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
+    answer = yield from send_with_versions(
+        session, [version_table.TAKE_LOCK, *items], options, DEFINITION, None, form
+    )
+    check_all(answer.results)
+    return (yield from renewed_schema(session))

@@ -1,0 +1,97 @@
+"""Read all rows of a table after a reset, in pages. What changes meanwhile is in the log, which is read later."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._database.state.session import Session
+from pyrqlite._database.system_tables.capture_triggers import LoggedTable, key_columns, logged_table
+from pyrqlite._feed import log_reader
+from pyrqlite._feed.log_reader import Head, Position
+from pyrqlite._plan.binding.result_columns import EXACT, HEX
+from pyrqlite._plan.packing.packed_query import WrongForm
+from pyrqlite._protocol.messages import Rows
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.literals import real_literal, text_literal
+from pyrqlite._sql.schema import Table
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.types import Value
+
+
+class CopyPage(NamedTuple):
+    """Some rows of a table, in the order of its key."""
+
+    head: Head
+    rows: Rows
+    is_end: bool
+
+
+def in_copy_order(table: Table) -> LoggedTable:
+    """Return a table with the key by which it is copied. That is the rowid if the primary key may have a NULL."""
+    logged = logged_table(table)
+    if table.rowid_name is None or all(column.not_null for column in table.primary_key):
+        return logged
+    return logged._replace(key=(table.rowid_name,), collations=("BINARY",))
+
+
+def read_copy(
+    session: Session, position: Position, table: LoggedTable, after: Sequence[Value]
+) -> Flow[CopyPage]:
+    """Return the rows after a key, or the first ones if it is empty. The limits and errors are those of a page."""
+    packing = EXACT
+    while True:
+        sent = log_reader.packing_for(session, packing)
+        query = _query(table, after, sent)
+        head, [result] = yield from log_reader.read_with_head(
+            session, position, position.seq, [query]
+        )
+        if sent != log_reader.packing_for(session, packing):
+            continue  # only this answer has shown that a node is old
+        try:
+            rows = sorted(log_reader.rows_in(result), key=lambda row: row[0])
+        except WrongForm:
+            packing = HEX
+            continue
+        is_full = len(rows) == log_reader.PAGE_ROWS or any(
+            row[0] > log_reader.PAGE_BYTES for row in rows
+        )
+        return CopyPage(head, [row[1:] for row in rows], not is_full)
+
+
+def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
+    """Return the query for a page. Each row has the bytes so far, which grow with each, and the columns."""
+    source = f"{quote_name(table.name)} AS t"
+    key = [f"t.{quote_name(each)}" for each in table.key]
+    columns = [f"t.{quote_name(each)}" for each in table.columns]
+    names = key_columns(len(key))
+
+    def collated(values: Sequence[str]) -> str:
+        pairs = zip(values, table.collations, strict=True)
+        return ", ".join(f"{value} COLLATE {quote_name(collation)}" for value, collation in pairs)
+
+    is_later = "1"
+    if len(after) == len(key):
+        is_later = f"({', '.join(key)}) > ({collated([*map(_literal, after)])})"
+    listed = ", ".join(f"{value} AS {name}" for value, name in zip(key, names, strict=True))
+    sized = (
+        f"SELECT {listed}, 1 + {log_reader.size_of(columns)} AS size FROM {source}"
+        f" WHERE {is_later} ORDER BY {collated(key)} LIMIT {log_reader.PAGE_ROWS}"
+    )
+    summed = f"SELECT *, sum(size) OVER (ORDER BY {collated(names)}) AS bytes FROM ({sized})"
+    return (
+        f"SELECT {log_reader.packed(['c.bytes', *columns], packing)} FROM ({summed}) AS c"
+        f" CROSS JOIN {source} ON {log_reader.has_key(table)} WHERE c.bytes - c.size <= {log_reader.PAGE_BYTES}"
+    )
+
+
+def _literal(value: Value) -> str:
+    if isinstance(value, bytes):
+        return f"x'{value.hex()}'"
+    if isinstance(value, float):
+        return f"({real_literal(value)})"
+    if not isinstance(value, str):
+        return "NULL" if value is None else f"({value})"
+    data = value.encode(errors="surrogateescape")
+    is_valid = data.decode(errors="replace") == value
+    return text_literal(value) if is_valid else f"CAST(x'{data.hex()}' AS TEXT)"

@@ -1,0 +1,245 @@
+"""Read the change log in pages. Each page is one snapshot: the keys, their rows, and the clock."""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
+from time import monotonic
+from typing import Any, NamedTuple
+
+from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables.capture_triggers import LoggedTable, key_columns
+from pyrqlite._plan.binding.result_columns import EXACT, HEX, with_long_reals
+from pyrqlite._plan.binding.system_table_names import CHANGES
+from pyrqlite._plan.packing.packed_query import WrongForm, unpack_columns
+from pyrqlite._protocol.messages import Item, Result, Rows
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.minify import one_line
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import PositionLostError
+
+PAGE_ROWS = 5000
+PAGE_BYTES = 1 << 22
+# A table that has changed within this time is fetched with each page, so that one request is enough.
+_RECENT_SECONDS = 10.0
+# What tells a row of the log from one with the same number after a restore. The text of a REAL may vary.
+_MARK = "quote(stamp) || name || iif(typeof(k0) = 'real', '', substr(hex(k0), 1, 80))"
+# Its one row is for `Position.at_end`. It also runs on a downloaded file.
+LAST_ROW = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} ORDER BY seq DESC LIMIT 1"
+_HEAD = one_line(f"""
+    SELECT last.*, schema_version, clock.*,
+        (SELECT {_MARK} FROM {CHANGES} WHERE seq = ?3),
+        (SELECT min(seq) FROM {CHANGES}),
+        (SELECT json_group_array(DISTINCT name) FROM {CHANGES} WHERE seq > ?1 AND seq <= ?2 AND reset IS NULL),
+        (
+            SELECT json_group_object(reset, seq)
+            FROM (SELECT reset, max(seq) AS seq FROM {CHANGES} WHERE seq > ?1 AND reset NOT NULL GROUP BY 1)
+        )
+    FROM ({LAST_ROW}) AS last, pragma_schema_version, ({version_table.DATABASE_AND_CLOCK}) AS clock
+""")
+
+
+class Position(NamedTuple):
+    """How far a reader has come.
+
+    Its rows may be as new as `last`, the end of the log at that time. So it is that row which a restore must keep.
+    """
+
+    seq: int  # the last row of the log that it has read
+    last: int
+    mark: int  # a digest of the row `last`
+    schema_version: int
+
+    @classmethod
+    def at_end(cls, row: Sequence[Any], schema_version: int) -> Position:
+        """Return the position at the end of the log, from the row of LAST_ROW."""
+        return cls(row[0], row[0], _digest(row[1]), schema_version)
+
+
+class ChangedKey(NamedTuple):
+    """A key in the log, and its row now. Values are exact; bytes that are not UTF-8 are lone surrogates."""
+
+    seq: int  # where the page has it first
+    key: tuple[Any, ...]
+    # The values of `LoggedTable.columns`; None if it is gone. Its key is equal by the collations.
+    row: tuple[Any, ...] | None
+
+
+class Page(NamedTuple):
+    """A part of the log."""
+
+    position: Position  # after it
+    is_end: bool
+    database: int  # its number; 0 if it has none
+    clock: int
+    # The tables to read anew, as they are spelled, with the `seq` of their last reset. That may be after this page.
+    resets: Mapping[str, int]
+    # By the folded name of the table, in the order of `seq`. A key with a NULL comes once for each of its rows.
+    changes: Mapping[str, Sequence[ChangedKey]]
+
+
+class NewSchemaError(Exception):
+    """The leader has another schema than the position. The position itself is not lost."""
+
+
+class LogReader:
+    """Reads the changes of some tables. It remembers which have changed lately, so keep it between pages."""
+
+    def __init__(self, tables: Mapping[str, LoggedTable]) -> None:
+        """`tables` are some of `logged_tables`, of the schema that the positions have."""
+        self.tables = tables
+        self._changed_at: dict[str, float] = {}
+
+    def expect(self, names: Iterable[str]) -> None:
+        """Have the next pages ask for the rows of these tables, which have changed or are about to."""
+        self._changed_at.update(dict.fromkeys(names, monotonic()))
+
+    def read_page(self, session: Session, position: Position, level: str = "weak") -> Flow[Page]:
+        """Return the changes after a position: at most PAGE_ROWS, and about PAGE_BYTES.
+
+        Raises PositionLostError if the log does not continue it, NewSchemaError if `schema_version` is another one.
+        """
+        packing, stop = EXACT, position.seq + PAGE_ROWS
+        while True:
+            now = monotonic()
+            asked = [name for name, at in self._changed_at.items() if at > now - _RECENT_SECONDS]
+            budget = PAGE_BYTES // max(len(asked), 1)
+            packed = packing_for(session, packing)
+            queries: list[Item] = [
+                [_changes_query(self.tables[name], packed), position.seq, stop, budget]
+                for name in asked
+            ]
+            head, results = yield from read_with_head(session, position, stop, queries, level)
+            changed = self.tables.keys() & head.changed
+            self.expect(changed)
+            if not changed.issubset(asked) or packed != packing_for(session, packing):
+                continue
+            try:
+                found = dict(zip(asked, map(rows_in, results), strict=True))
+            except WrongForm:
+                packing = HEX
+                continue
+            return self._page(head, stop, budget, found)
+
+    def _page(self, head: Head, stop: int, budget: int, found: Mapping[str, Rows]) -> Page:
+        """Return the page that ends where the first table has used up its bytes."""
+        full = (row[0] for rows in found.values() for row in rows if row[1] > budget)
+        seq = min(stop, head.end.seq, *full)
+        changes = {}
+        for name, rows in found.items():
+            start = 3 + len(self.tables[name].key)
+            keys = [
+                ChangedKey(row[0], row[3:start], row[start:] if row[2] else None)
+                for row in rows
+                if row[0] <= seq
+            ]
+            if keys:
+                changes[name] = sorted(keys, key=lambda each: each.seq)
+        position = head.end._replace(seq=seq)
+        return Page(position, seq == head.end.seq, head.database, head.clock, head.resets, changes)
+
+
+class Head(NamedTuple):
+    """What a snapshot says about the log."""
+
+    end: Position
+    database: int
+    clock: int
+    changed: Sequence[str]
+    resets: Mapping[str, int]
+
+
+def read_with_head(
+    session: Session, position: Position, stop: int, queries: Sequence[Item], level: str = "weak"
+) -> Flow[tuple[Head, Sequence[Result]]]:
+    """Run queries in a snapshot whose log continues a position. `Head.changed` is about its rows up to `stop`.
+
+    Raises as `read_page` does.
+    """
+    items = [[_HEAD, position.seq, stop, position.last], *queries]
+    while True:
+        first, *results = (yield from send_query(session, items, level)).results
+        why = "the log is gone: the tables were untracked, or the database was replaced"
+        if not (first.error or "").startswith("no such table") and first.check().values:
+            *last, version, database, clock, mark, oldest, changed, resets = first.values[0]
+            if oldest > position.seq + 1 or oldest > position.last:
+                why = "the log has dropped the changes after it"
+            elif mark is None or _digest(mark) != position.mark:
+                why = "the database was restored, or it is another one"
+            else:
+                break
+        if level in ("linearizable", "strong"):
+            raise PositionLostError(
+                f"the position cannot be continued, since {why}. Begin again without a position"
+            )
+        level = "linearizable"  # this node may still replay its Raft log
+    # After a restore or a failover, another schema may have the same version.
+    if version != position.schema_version or any(
+        (each.error or "").startswith(("no such table", "no such column")) for each in results
+    ):
+        raise NewSchemaError
+    end = Position.at_end(last, version)
+    return Head(end, database, clock, json.loads(changed), json.loads(resets)), results
+
+
+def _digest(mark: str) -> int:
+    return zlib.crc32(mark.encode())
+
+
+def packing_for(session: Session, packing: str) -> str:
+    """Return the form of EXACT or HEX in which this server sends exact values."""
+    is_exact = session.database.capabilities.has_exact_json_reals
+    return packing if is_exact else with_long_reals(packing)
+
+
+def packed(values: Sequence[str], packing: str) -> str:
+    """Return the columns of a query whose result is for `rows_in`."""
+    return ", ".join(f"json_group_array({packing.format(value)}) AS p" for value in values)
+
+
+def rows_in(result: Result) -> Rows:
+    """Return the rows of a query for `packed` columns. Raises WrongForm if they need HEX."""
+    texts = result.check().values[0]
+    return unpack_columns(texts, [("", "")] * len(texts), "surrogateescape")
+
+
+def size_of(values: Sequence[str]) -> str:
+    """Return SQL for about the bytes of some columns. SQLite does not read long values for that."""
+    if len(values) == 1:
+        return f"ifnull(octet_length({values[0]}), 4)"
+    half = len(values) // 2  # SQLite limits the depth of an expression
+    return f"({size_of(values[:half])} + {size_of(values[half:])})"
+
+
+def has_key(table: LoggedTable) -> str:
+    """Return the condition that the row `t` of a table has the key in the `key_columns` of `c`."""
+    columns = zip(table.key, table.collations, key_columns(len(table.key)), strict=True)
+    return " AND ".join(
+        f"t.{quote_name(name)} COLLATE {quote_name(collation)} IS c.{key}"
+        for name, collation, key in columns
+    )
+
+
+def _changes_query(table: LoggedTable, packing: str) -> str:
+    """Return the query for the keys in the log after ?1 and up to ?2, until their rows have more than ?3 bytes.
+
+    Each row has `seq`, the bytes so far, whether the table has the key, the key, and the table's columns.
+    """
+    keys = key_columns(len(table.key))
+    columns = [f"t.{quote_name(each)}" for each in table.columns]
+    source, listed = f"{quote_name(table.name)} AS t", ", ".join(keys)
+    logged = (
+        f"SELECT min(seq) AS seq, {listed} FROM {CHANGES} WHERE seq > ?1 AND seq <= ?2"
+        f" AND name = {quote_text(fold(table.name))} AND reset IS NULL GROUP BY {listed}"
+    )
+    # The size is NULL if there is no row. LIMIT makes SQLite compute it only once.
+    size = f"SELECT sum({size_of(columns)}) FROM {source} WHERE {has_key(table)}"
+    sized = f"SELECT *, ({size}) AS size FROM ({logged}) AS c LIMIT -1"
+    summed = f"SELECT *, total(size) OVER (ORDER BY seq) AS bytes FROM ({sized})"
+    values = ["c.seq", "c.bytes", "(c.size NOT NULL)", *(f"c.{key}" for key in keys), *columns]
+    return (
+        f"SELECT {packed(values, packing)} FROM ({summed}) AS c LEFT JOIN {source} ON {has_key(table)}"
+        " WHERE c.bytes - ifnull(c.size, 0) <= ?3"
+    )

@@ -1,0 +1,65 @@
+"""The position of a feed, and the text that programs save."""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from typing import Literal, NamedTuple
+
+from pyrqlite._feed.log_reader import Position
+from pyrqlite.errors import ProgrammingError
+from pyrqlite.types import Value
+
+_FORMAT = "1"
+
+
+class Copy(NamedTuple):
+    """The tables whose rows come before the next change of the log."""
+
+    # A folded name. Tables are copied in the order of their names, from this one on.
+    table: str
+    which: Literal["one", "all", "without key"]
+    # The key of the last row; empty after the reset, and None before it.
+    after: tuple[Value, ...] | None = None
+
+
+class FeedPosition(NamedTuple):
+    """All that a feed needs to go on."""
+
+    log: Position
+    # The folded names that it follows; None for all.
+    tables: tuple[str, ...] | None
+    copy: Copy | None = None
+    # The schema has changed, and a VACUUM may have given other rowids to the tables without a primary key.
+    may_be_renumbered: bool = False
+    # The next row of the log may give several changes. So many of them were handled.
+    handled: int = 0
+
+    def text(self) -> str:
+        """Return it as letters, digits, `.`, `-` and `_`."""
+        data = json.dumps(self, separators=(",", ":"), default=lambda blob: [blob.hex()]).encode()
+        encoded = base64.urlsafe_b64encode(data).decode().rstrip("=")
+        return f"{_FORMAT}.{encoded}.{zlib.crc32(data):x}"
+
+    @classmethod
+    def parse(cls, text: str) -> FeedPosition:
+        """Return the position of `text`. Raises ProgrammingError for anything else."""
+        try:
+            data = base64.urlsafe_b64decode(text.split(".")[1] + "==")
+            log, tables, copy, may_be_renumbered, handled = json.loads(data)
+            if copy is not None:
+                table, which, after = copy
+                copy = Copy(str(table), which, None if after is None else (*map(_value, after),))
+            names = None if tables is None else tuple(map(str, tables))
+            found = cls(Position(*map(int, log)), names, copy, may_be_renumbered, int(handled))
+        except (AttributeError, LookupError, TypeError, ValueError):
+            found = None
+        # The text has a checksum: a damaged one might skip changes.
+        if found is None or found.text() != text.strip():
+            raise ProgrammingError(f"{text!r} is not a position: pass the `position` of a change")
+        return found
+
+
+def _value(value: object) -> Value:
+    return value if isinstance(value, int | float | str) else bytes.fromhex(*value)  # type: ignore[misc]

@@ -1,0 +1,97 @@
+"""Run a flow, and tell the listeners of `pyrqlite.events` what it has done."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any, TypeVar
+
+from pyrqlite._logging import in_listener, logger
+from pyrqlite._protocol.spool import Spool
+from pyrqlite._sql.statement import parse
+from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
+from pyrqlite.errors import Error
+from pyrqlite.events import Call, SentRequest, listeners, running_call
+
+T = TypeVar("T")
+
+
+def observed(flow: Flow[T]) -> Flow[T]:
+    """Return `flow` with a `Call` that follows it, and is reported at its end."""
+    call = Call(time.time())
+    began = time.monotonic()
+    running_call.set(call)
+    try:
+        step = next(flow)
+        while True:
+            sent_at = time.monotonic()
+            try:
+                answer: Any = yield step
+            except GeneratorExit:
+                raise
+            except BaseException as error:
+                call.requests += _requests(step, error, time.monotonic() - sent_at)
+                step = flow.throw(error)
+            else:
+                call.requests += _requests(step, answer, time.monotonic() - sent_at)
+                step = flow.send(answer)
+    except StopIteration as stop:
+        return stop.value  # type: ignore[no-any-return]
+    except BaseException as error:
+        call.error = error
+        raise
+    finally:
+        flow.close()
+        running_call.set(None)
+        call.seconds = time.monotonic() - began
+        if call.statement is not None or call.requests or call.commits:
+            call.operation = _operation(call)
+            _report(call)
+
+
+def _requests(step: Send | Sleep | SendAll, outcome: Any, seconds: float) -> Iterator[SentRequest]:
+    """Return the requests of a step with what became of them."""
+    results: list[tuple[Send, Any, float]] = []
+    if isinstance(step, Send):
+        results = [(step, outcome, seconds)]
+    elif isinstance(step, SendAll):
+        found: dict[object, SendResult] = (
+            {result.node: result for result in outcome} if isinstance(outcome, list) else {}
+        )
+        for send in step.sends:
+            result = found.get(send.node)
+            results.append((send, result and result.outcome, result.seconds if result else seconds))
+    now = time.time()
+    for send, result, taken in results:
+        request = send.request
+        size = request.upload.size if request.upload else len(request.body or b"")
+        sent = SentRequest(str(send.node), request.target, now - taken, taken, size)
+        if isinstance(result, Response):
+            sent.status, sent.received_bytes = result.status, len(result.body)
+            if isinstance(request.download, Spool) and result.status == 200:
+                sent.received_bytes = request.download.size
+        else:
+            sent.error = "no answer yet" if result is None else str(result) or type(result).__name__
+        yield sent
+
+
+def _operation(call: Call) -> str:
+    if call.statement is None:
+        return "COMMIT" if call.commits else ""
+    try:
+        return parse(call.statement).verb
+    except (Error, UnicodeError):  # a script, or not a statement
+        return ""
+
+
+def _report(call: Call) -> None:
+    """Call the listeners. An error of theirs must not look as if the statement had failed."""
+    for listener in tuple(listeners):
+        try:
+            token = in_listener.set(True)
+            try:
+                listener(call)
+            finally:
+                in_listener.reset(token)
+        except Exception:
+            logger.exception("a listener of pyrqlite.events has failed")

@@ -1,0 +1,118 @@
+"""The thread that keeps the locks of a process while its program sleeps, computes or waits.
+
+It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. All transactions on one
+database share it, and it looks only at those that it has seen before. So a short transaction costs nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence, Set
+from contextlib import suppress
+from time import monotonic
+
+from pyrqlite import _monotonic
+from pyrqlite._database.leases import BEAT_SECONDS
+from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.lock_queue import Ticket
+from pyrqlite._database.state.session import ConnectionState, Session
+from pyrqlite._database.state.transaction_mode import Mode
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._engine.cluster_switch import on_one_cluster
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._logging import logger
+from pyrqlite._protocol.endpoints import EXECUTE, parameters_of
+from pyrqlite._protocol.messages import Item, dumps, parse_answer
+from pyrqlite._runner import run
+from pyrqlite._transport.sans_io import (
+    Flow,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    SendAll,
+    SendResult,
+)
+from pyrqlite.errors import InternalError
+from pyrqlite.options import Options
+
+_IDLE_SECONDS = 30.0
+# For so long a request that the keeper has stopped to wait for may still reach the leader.
+_TIMEOUT_SECONDS = 5.0
+
+
+def start_keeper(session: Session) -> None:
+    """Start the thread for the database of this session, unless it runs."""
+    queue = session.database.locks
+    is_private = session.options.is_embedded and session.options.embedded_path is None
+    if is_private or not queue.claim_keeper():  # no other process reaches a database in memory
+        return
+    arguments = (session.database, session.options)
+    try:
+        threading.Thread(target=_keep, args=arguments, name="pyrqlite locks", daemon=True).start()
+    except RuntimeError as error:  # Python is exiting, and a function of `atexit` writes
+        logger.debug("long transactions may lose their locks: %s", error)
+        queue.retire_keeper(None)
+
+
+def _keep(database: Database, options: Options) -> None:
+    queue = database.locks
+    session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
+    known: set[Ticket] = set()
+    had_forgotten, pause = False, BEAT_SECONDS
+    while not (_monotonic.wait(queue.closed, pause) or queue.retire_keeper(_IDLE_SECONDS)):
+        began, before, known = monotonic(), known, {*queue.tickets()}
+        try:
+            if before & known or (had_forgotten and queue.has_forgotten):
+                flow = on_one_cluster(session, beat(session, before & known))
+                run(flow, database.cluster.open_transport().send)
+        except Exception as error:  # nobody would start another thread
+            logger.debug("the locks were not kept in this round: %s", error)
+        had_forgotten = queue.has_forgotten
+        pause = max(began + BEAT_SECONDS - monotonic(), 0.0)
+
+
+def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
+    """Raise the counters of those of these tickets that are kept, and delete all that the process has forgotten.
+
+    A restore may have brought some back.
+    """
+    queue = session.database.locks
+    for ticket in known:
+        if not ticket.is_alive():
+            queue.leave(ticket)
+    kept, had_forgotten = [each.id for each in known if each.is_kept], queue.has_forgotten
+    if not (kept or had_forgotten):
+        return
+    if not (
+        yield from _send(session, [lock_tickets.beat(kept), queue.forget(), lock_tickets.SET_GATE])
+    ):
+        queue.has_forgotten |= had_forgotten
+
+
+def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
+    """Send to the leader, and after a beat's time to all other nodes, which pass it on. Return whether it arrived.
+
+    To find out that a leader is frozen takes longer than waiters need to evict a ticket at the new one. And a
+    leader that is only slow must not count as failed for the other requests of the process.
+    """
+    kind, nodes = RequestKind.REPEATABLE_WRITE, session.cluster.nodes
+    body, parameters = dumps(items), parameters_of(EXECUTE)
+    request = Request("POST", EXECUTE.path, body, kind, _TIMEOUT_SECONDS, parameters)
+    # Requests that wait for a slow leader must not use up the sockets of the program.
+    request = request._replace(has_own_socket=True)
+    first = nodes.choose(kind) if nodes.proxy is None else nodes.proxy.node
+    for asked in ([first], [each for each in nodes.known if each != first]):
+        sends = [Send(each, request) for each in asked]
+        if sends and _has_arrived((yield SendAll(sends, BEAT_SECONDS, _has_arrived))):
+            return True
+    return False
+
+
+def _has_arrived(results: Sequence[SendResult]) -> bool:
+    for _, outcome, _ in results:
+        if isinstance(outcome, Response) and outcome.status == 200:
+            with suppress(InternalError):  # it is not an answer of rqlite
+                if parse_answer(outcome.body).error is None:
+                    return True
+    return False

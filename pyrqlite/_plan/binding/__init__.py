@@ -1,0 +1,1 @@
+"""Resolve the names of a statement: its tables, columns, conditions and triggers."""

@@ -1,0 +1,119 @@
+"""Find the values that a statement gives to columns, and the names that it uses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Column, Table
+from pyrqlite.types import Value
+
+
+class Operand(NamedTuple):
+    """A value that the driver knows before the statement runs."""
+
+    number: int | None  # of a placeholder; None for a literal
+    literal: Value = None
+
+    def value(self, values: Sequence[Value]) -> Value:
+        """Return its value, given the values of the statement."""
+        return self.literal if self.number is None else values[self.number - 1]
+
+
+NULL = Operand(None)
+# The alias of the rows in a write of constants. Each begins with a key, and no two have the same.
+CONSTANT_ROWS = "_pyrqlite_rows"
+# New values by folded names of columns; None for one that SQLite has to compute.
+Cells = Mapping[str, Operand | None]
+
+
+def operand_of(expression: tree.Node) -> Operand | None:
+    """Return a placeholder, an integer, a text or NULL as an operand; None for any other expression."""
+    match expression:
+        case tree.Parameter(number):
+            return Operand(number)
+        case tree.Literal(int() | str() | None as value):
+            return Operand(None, value)
+        case tree.Unary("-", tree.Literal(int(value))):
+            return Operand(None, -value)
+    return None
+
+
+def column_of(expression: tree.Expression, table: Table, alias: str) -> Column | None:
+    """Return the column of the table that an expression is, or None. `alias` is the table's folded name there."""
+    match tree.unwrap(expression):
+        case tree.Reference(None, owner, name) if owner is None or owner.folded == alias:
+            return table.rowid_column if table.is_rowid(name.text) else table.column(name.text)
+    return None
+
+
+def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
+    """Return the rows of an INSERT, with the DEFAULT of each missing column.
+
+    Return None unless the statement either inserts exactly these rows or fails.
+    """
+    if insert.query or insert.resolution or insert.upserts or table.resolves_conflicts:
+        return None
+    defaults = {fold(column.name): _default(column, table) for column in table.insertable}
+    columns = tuple(defaults) if insert.columns is None else insert.columns.folded
+    # If a column is listed twice, also as the rowid, SQLite ignores one of the values.
+    if len({*columns}) < len(columns) or any(map(table.is_rowid, columns)):
+        return None
+    if any(len(row.items) != len(columns) for row in insert.rows):
+        return None
+    given = (zip(columns, map(operand_of, row.items), strict=True) for row in insert.rows)
+    return [defaults | dict(cells) for cells in given] or [defaults]
+
+
+def _default(column: Column, table: Table) -> Operand | None:
+    # SQLite ignores the DEFAULT of the rowid.
+    if column.default is None or column is table.rowid_column:
+        return NULL
+    return operand_of(column.default)
+
+
+def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
+    """Return the values that an UPDATE sets; None if it has OR, or sets a row value or the rowid."""
+    if update.resolution:
+        return None
+    cells = {}
+    for assignment in update.assignments:
+        match assignment.columns:
+            case [name] if not table.is_rowid(name.text):
+                cells[name.folded] = operand_of(assignment.value)
+            case _:
+                return None
+    return cells
+
+
+def constant_rows(write: tree.Node) -> tree.Query | None:
+    """Return the rows of a write of constants that `_plan/write_splitting.py` has made, if they are an entry of FROM."""
+    for source in write.walk(tree.Source):
+        match source:
+            case tree.Source(relation=tree.Subquery(query), alias=tree.Name(folded=alias)):
+                if alias == CONSTANT_ROWS:
+                    return query
+    return None
+
+
+def has_subquery(node: tree.Node) -> bool:
+    """Return whether a node contains a query. WITH has one, and `IN t` is one too."""
+    return any(
+        isinstance(each, tree.Subquery)
+        or (isinstance(each, tree.In) and isinstance(each.among, tree.Table))
+        for each in node.walk(tree.Expression)
+    )
+
+
+def names_in(node: tree.Node) -> set[str]:
+    """Return all names in a node, folded."""
+    return {name.folded for name in node.walk(tree.Name)}
+
+
+def uses_implicit_rowid(node: tree.Node | None, table: Table) -> bool:
+    """Return whether a node may use a rowid that is not a column. That of a new row depends on all others."""
+    if node is None or table.rowid_column is not None:
+        return False
+    return any(map(table.is_rowid, names_in(node)))

@@ -1,0 +1,341 @@
+"""Find the tables that a statement reads and writes, and the views and triggers that take part.
+
+SQLite itself reports them: it compiles the statement for an empty copy of the schema, and calls an authorizer for
+each action, also for those of views, triggers and foreign keys.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._plan.binding.cascades import consequences, fired_by, own_changes
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.lazy_schema_copy import PartialCopy
+from pyrqlite._plan.binding.schema_copy import empty_copy
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.pragma import CHECKING_TABLES
+from pyrqlite._sql.schema import Schema, Trigger, View, reachable
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+
+
+class Reach(NamedTuple):
+    """The views and triggers that a statement may run: directly, through each other, and through foreign keys."""
+
+    views: Sequence[View] = ()
+    triggers: Sequence[Trigger] = ()
+
+    @property
+    def definitions(self) -> list[tree.Node]:
+        """Their trees."""
+        return [each.definition for group in (self.views, self.triggers) for each in group]
+
+
+class Footprint(NamedTuple):
+    """The tables of a statement. All names are folded."""
+
+    read: frozenset[str]
+    written: frozenset[str]
+    updated: tuple[str, ...]  # the columns that are set, sorted; as often as they are set
+    is_direct: bool  # it writes at most one table, once, and no view or trigger takes part
+    rekeyed: frozenset[str]  # the tables whose rowids it sets, or into which a trigger inserts
+    deleted: frozenset[str]  # the tables of a DELETE
+    vacated: frozenset[str]  # the tables in which a row may be deleted, or lose a unique value
+    reach: Reach
+
+
+class _Action(NamedTuple):
+    """What SQLite has reported to the authorizer."""
+
+    verb: str  # READ, INSERT, UPDATE, DELETE; empty for all else
+    table: str
+    column: str
+    inside: str | None  # the view, common table or trigger that does it
+
+    @property
+    def is_indirect(self) -> bool:
+        """Whether it is not the statement's own."""
+        return self.inside is not None
+
+    @property
+    def is_write(self) -> bool:
+        """Whether it changes rows."""
+        return self.verb in ("INSERT", "UPDATE", "DELETE")
+
+
+class Footprints:
+    """Finds the footprints of statements for one schema."""
+
+    _lock: Any
+
+    def __init__(self, schema: Schema) -> None:
+        with_lock(self)
+        self._tables, self._views, self._triggers = schema.tables, schema.views, schema.triggers
+        self._trigger_named = {
+            fold(each.name): each for on in self._triggers.values() for each in on
+        }
+        # Several parts of a plan ask for the same statement.
+        self._found = WeakKeyDictionary[Statement, Footprint | None]()
+        self._enforces_foreign_keys = schema.enforces_foreign_keys
+        self._tracked, self._has_recursion = schema.tracked, schema.has_recursion
+        self._copy = empty_copy("UTF-8")
+        self._parts = PartialCopy(schema, self._copy)
+        # The server may have them off. Then the footprint is too large, never too small.
+        self._copy.connection.pragma("recursive_triggers", True)
+        self._actions: list[_Action] = []
+        self._copy.connection.authorizer = _recorder(self._actions)
+
+    def find(self, statement: Statement) -> Footprint | None:
+        """Return the footprint of a statement; None if this SQLite cannot tell it."""
+        with self._lock:
+            if statement not in self._found:
+                self._found[statement] = self._find(statement)
+            return self._found[statement]
+
+    def _find(self, statement: Statement) -> Footprint | None:
+        if (actions := self._compile(statement)) is None:
+            return None
+        found = self._reach(actions)
+        writes = [each for each in actions if each.is_write]
+        written = {each.table for each in writes}
+        read = {each.table for each in actions if each.verb == "READ"}
+        nodes = [statement.tree, *found.definitions]
+        if any(map(hides_reads, nodes)):
+            read = read.union(*map(names_in, nodes))
+        read |= {source for name in read for source in self._sources(name)}
+        if isinstance(statement.tree, tree.Query):
+            read |= {writer for name in read for writer in self._tracked_writers(name)}
+        # SQLite reports an UPDATE once for each column.
+        updated = sorted(each.column for each in writes if each.verb == "UPDATE")
+        write_count = sum(each.verb != "UPDATE" for each in writes) + bool(updated)
+        is_indirect = any(each.is_indirect for each in actions)
+        return Footprint(
+            frozenset(name for name in read if name in self._tables or is_catalog(name)),
+            frozenset(written),
+            tuple(updated),
+            is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
+            rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
+            deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
+            vacated=self._vacated(statement.tree, found.triggers, writes),
+            reach=found if self._has_recursion else self._without_recursion(statement, found),
+        )
+
+    def _reach(self, actions: Sequence[_Action]) -> Reach:
+        inside = dict.fromkeys(fold(each.inside) for each in actions if each.inside is not None)
+        named = inside | dict.fromkeys(each.table for each in actions if each.is_write)
+        return Reach(
+            [*filter(None, map(self._views.get, named))],
+            [*filter(None, map(self._trigger_named.get, inside))],
+        )
+
+    def _without_recursion(self, statement: Statement, found: Reach) -> Reach:
+        """Return what runs on a server with its own settings: the rows that REPLACE deletes fire no triggers."""
+        if statement.verb == "DELETE" or not any(
+            each.fires_on("DELETE") for each in found.triggers
+        ):
+            return found
+        try:
+            self._copy.connection.pragma("recursive_triggers", False)
+            actions = self._compile(statement)
+        finally:
+            self._copy.connection.pragma("recursive_triggers", True)
+        return found if actions is None else self._reach(actions)
+
+    def read_columns(self, statement: Statement) -> set[tuple[str, str]] | None:
+        """Return the tables and columns that a statement reads, without its triggers."""
+        with self._lock:
+            actions = self._compile(statement)
+        if actions is None:
+            return None
+        triggers = {each.name for on in self._triggers.values() for each in on}
+        reads = (each for each in actions if each.verb == "READ" and each.inside not in triggers)
+        return {(each.table, each.column) for each in reads}
+
+    def written_by_foreign_keys(self, text: str) -> set[str] | None:
+        """Return the tables that a statement writes more often with foreign keys than without."""
+        statement = parse(text)
+        with self._lock:
+            try:
+                self._copy.connection.pragma("foreign_keys", True)
+                enforced = self._compile(statement)
+                self._copy.connection.pragma("foreign_keys", False)
+                ignored = self._compile(statement)
+            finally:
+                self._copy.connection.pragma("foreign_keys", self._enforces_foreign_keys)
+        if enforced is None or ignored is None:
+            return None
+        return {each.table for each in Counter(enforced) - Counter(ignored) if each.is_write}
+
+    def _vacated(
+        self, node: tree.Node, fired: Sequence[Trigger], writes: list[_Action]
+    ) -> frozenset[str]:
+        written = frozenset(each.table for each in writes)
+        triggers = [each.definition for each in fired]
+        for step in (node, *triggers, *(step for each in triggers for step in each.children())):
+            replaces = isinstance(step, tree.Write) and step.resolution == "REPLACE"
+            if replaces or isinstance(step, tree.Unknown):
+                return written  # SQLite does not report the rows that it replaces
+        return frozenset(each.table for each in writes if self._vacates(each))
+
+    def _vacates(self, write: _Action) -> bool:
+        table = self._tables.get(write.table)
+        if table is None or table.kind != "table":
+            return False
+        sets_key = write.verb == "UPDATE" and write.column in ("rowid", *table.unique_columns)
+        return sets_key or write.verb == "DELETE" or table.resolves_conflicts
+
+    def _rekeys(self, write: _Action) -> bool:
+        if write.verb == "INSERT":
+            return write.is_indirect
+        table = self._tables.get(write.table)
+        key = None if table is None else table.rowid_column
+        return key is not None and write.column in ("rowid", fold(key.name))
+
+    def _compile(self, statement: Statement) -> list[_Action] | None:
+        """Return all actions of a statement; None if they are not known."""
+        copy, parts = self._copy, self._parts
+        if statement.kind is StatementKind.DEFINITION:
+            parts.allow_ddl(statement.tree)
+        else:
+            parts.allow_reads(names_in(statement.tree))
+        while True:
+            self._actions.clear()
+            stand_ins = copy.stand_ins
+            is_compiled = copy.accepts(f"EXPLAIN {statement.text}")
+            # SQLite reports a write before it misses a table of its triggers.
+            written = {each.table for each in self._actions if each.is_write}
+            if not written <= parts.writable:
+                parts.allow_writes(written)
+            elif copy.stand_ins == stand_ins:  # else the attempts without them have left actions
+                return [*self._actions] if is_compiled and not self._is_opaque(written) else None
+
+    def _is_opaque(self, written: set[str]) -> bool:
+        """Return whether a write to these tables may reach an object that the copy lacks, and others through it."""
+        for each in self._copy.missing:
+            names, table = {fold(each.table)}, self._tables.get(fold(each.name))
+            if table is not None and table.kind == "table" and self._enforces_foreign_keys:
+                names |= names_in(table.definition)  # its parents are among them
+            if not written.isdisjoint(names):
+                return True
+        return False
+
+    def _sources(self, name: str) -> Iterable[str]:
+        """Return the tables that a table depends on without an action that SQLite reports."""
+        table = self._tables.get(name)
+        if name in CHECKING_TABLES:
+            return self._tables
+        if name == "sqlite_sequence":
+            return [other for other, table in self._tables.items() if table.autoincrement]
+        if table is not None and table.kind == "virtual":  # its arguments may name others
+            names = names_in(table.definition)
+            return names if names.isdisjoint(self._views) else self._tables
+        if table is not None and table.kind == "shadow":
+            return [name.rpartition("_")[0]]
+        return []
+
+    def _tracked_writers(self, name: str) -> list[str]:
+        """Return the tracked tables whose triggers write a virtual table, which cannot be tracked itself."""
+        if name not in self._tables or self._tables[name].kind != "virtual":
+            return []
+        return [
+            table
+            for table in self._tracked
+            if any(name in trigger.writes for trigger in self._triggers.get(table, ()))
+        ]
+
+
+def hides_reads(node: tree.Node) -> bool:
+    """Return whether SQL may join by USING or NATURAL, or copy a table: SQLite reports neither as a read."""
+    for each in node.walk(tree.Node):
+        match each:
+            case tree.Expression() | tree.Name():
+                continue  # most nodes are, and the other patterns take longer
+            case tree.Source(join=join, using=using) if using or "NATURAL" in join:
+                return True
+            case tree.Insert(query=tree.Query()) | tree.CreateVirtualTable() | tree.Unknown():
+                return True
+    return False
+
+
+def is_catalog(name: str) -> bool:
+    """Return whether a table of this folded name describes the schema."""
+    return name == "sqlite_master" or name.startswith("pragma_")
+
+
+def _recorder(actions: list[_Action]) -> Callable[..., int]:
+    """Return an authorizer that records all actions. It keeps no reference to the copy, which can be freed."""
+    import apsw
+
+    verbs = {
+        apsw.SQLITE_READ: "READ",
+        apsw.SQLITE_INSERT: "INSERT",
+        apsw.SQLITE_UPDATE: "UPDATE",
+        apsw.SQLITE_DELETE: "DELETE",
+    }
+
+    def record(
+        code: int, table: str | None, column: str | None, _database: str | None, inside: str | None
+    ) -> int:
+        verb = verbs.get(code, "")
+        actions.append(_Action(verb, fold(table or ""), fold(column or ""), inside))
+        return apsw.SQLITE_OK
+
+    return record
+
+
+def footprint(statement: Statement, schema: Schema) -> Footprint | None:
+    """Return the footprint of a statement for this schema; None if SQLite cannot tell it."""
+    return _footprints(schema).find(statement)
+
+
+def reach(statement: Statement, schema: Schema | None) -> Reach:
+    """Return the views and triggers of a statement. If SQLite cannot tell them, those to which its text leads."""
+    if schema is None or not (schema.views or schema.triggers):
+        return Reach()
+    has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
+    if has_rows and (found := footprint(statement, schema)) is not None:
+        return found.reach
+    changes = [] if statement.kind is StatementKind.READ else own_changes(statement, schema)
+    fired = (each for change in consequences(schema, changes) for each in fired_by(schema, change))
+    triggers = [*dict.fromkeys(fired)]
+    nodes = [statement.tree, *(each.definition for each in triggers)]
+    return Reach(views_in(nodes, schema), triggers)
+
+
+def views_in(nodes: Iterable[tree.Node], schema: Schema) -> list[View]:
+    """Return the views that some SQL may use, by their names. It need not be a statement that SQLite compiles."""
+
+    def named(node: tree.Node) -> Iterator[View]:
+        return filter(None, map(schema.views.get, sorted(relations_in(node))))
+
+    if not schema.views:
+        return []
+    start = [view for node in nodes for view in named(node)]
+    return reachable(start, lambda view: named(view.definition))
+
+
+def relations_in(node: tree.Node) -> set[str]:
+    """Return the folded names that some SQL may use for tables and views."""
+    if isinstance(node, tree.Unknown):
+        return names_in(node)
+    uses = (each for each in node.walk(tree.Node) if isinstance(each, tree.Table | tree.Target))
+    return {each.name.folded for each in uses}
+
+
+def read_columns(statement: Statement, schema: Schema) -> set[tuple[str, str]] | None:
+    """Return the tables and columns, folded, that a statement itself reads; None if SQLite cannot tell."""
+    return _footprints(schema).read_columns(statement)
+
+
+def written_by_foreign_keys(text: str, schema: Schema) -> set[str] | None:
+    """Return the tables, folded, that ON DELETE and ON UPDATE may write; None if SQLite does not understand it."""
+    return _footprints(schema).written_by_foreign_keys(text)
+
+
+def _footprints(schema: Schema) -> Footprints:
+    found: Footprints = schema.keep(Footprints, schema)
+    return found

@@ -1,0 +1,1 @@
+"""The read set and the write set of a statement, as regions and predicates."""

@@ -1,0 +1,186 @@
+"""The regions that change if the rows of a cover do.
+
+A row that enters a cover changes the region of one of its values. A row that changes or leaves changes only the
+region of its key. So the read set needs the keys of the rows. The sandbox has fetched them. If the server runs a
+query, the key query finds them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import product
+from math import prod
+from typing import Any, NamedTuple
+
+from pyrqlite._plan.binding.column_values import Operand
+from pyrqlite._plan.binding.where_terms import (
+    Cell,
+    ScopeEntry,
+    Term,
+    compare_unconverted,
+    operands_of,
+)
+from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, picker_of
+from pyrqlite._plan.conflicts.regions import BUCKET_MASK, Partition, Region, bucket_sql, has_buckets
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import Table
+
+# If a statement or a cover has more rows, it gets the whole table.
+MOST_KEYS = 100
+
+
+# Fetched covers
+
+
+def regions_of(layout: Layout, cover: Cover, rows: Sequence[Row]) -> set[Region]:
+    """Return the read set of a cover with these rows."""
+    shape, key = layout.shape(cover.columns), layout.by_key
+    if key is not None and shape.entrances and len(rows) <= MOST_KEYS:
+        found: set[Any] = {*shape.unspecified}
+        for partition, pick in shape.entrances:
+            found.add(partition.region_of(pick(cover.values)))
+        if not shape.has_primary_key:
+            found.update(map(key.region_of, map(layout.primary_key, rows)))
+        if None not in found:
+            return found
+    return {Region.whole_table(layout.name)}
+
+
+def cover_of_keys(table: Table, keys: range) -> tuple[Cover, set[Region]]:
+    """Return the rows with these rowids, and the regions that change if one appears."""
+    assert table.rowid_column is not None
+    name = fold(table.name)
+    key = Partition.by_key(name)
+    condition = f"WHERE {quote_name(table.rowid_column.name)} BETWEEN ?1 AND ?2"
+    regions = {key.region(each & BUCKET_MASK) for each in keys[: BUCKET_MASK + 1]}
+    return Cover(name, (), (keys[0], keys[-1]), condition), regions | {key.unspecified}
+
+
+def existence_of(layout: Layout, cover: Cover | None) -> set[Region]:
+    """Return the regions that change if the row with a unique value is deleted or gets another.
+
+    `cover` has that value, if it is known.
+    """
+    if cover and layout.by_key and (pick := layout.shape(cover.columns).as_primary_key):
+        number = layout.by_key.bucket_of(pick(cover.values))
+        if number is not None:
+            return {layout.any_deleted, layout.by_existence.region(number)}
+    return {layout.any_deleted, Region.vacated_keys(layout.name)}
+
+
+# The covers of a statement that the server runs. Each table has those of its finest partition.
+
+
+class Match:
+    """Covers: each column of a partition equals one of its operands."""
+
+    def __init__(self, partition: Partition, operands: Sequence[Sequence[Operand]]) -> None:
+        self.partition, self.operands = partition, operands
+        self._pickers = [*map(picker_of, product(*operands))]
+
+    def buckets(self, values: Row) -> list[int] | None:
+        """Return the buckets of their rows for the values of a statement; None if they may be anywhere."""
+        found = []
+        for pick in self._pickers:
+            number = self.partition.bucket_of(pick(values))
+            if number is None:
+                return None
+            found.append(number)
+        return found
+
+
+def match_of(entry: ScopeEntry, layout: Layout) -> Match | None:
+    """Return what the terms of a table say about its key, or else about a lookup."""
+    found = operands_of(entry.terms)
+    if (partition := next(layout.partitions(found), None)) is None:
+        return None
+    operands = [found[name] for name in partition.names]
+    if len(operands) > 1 and prod(map(len, operands)) > BUCKET_MASK:
+        return None
+    return Match(partition, operands)
+
+
+class _KeyColumns(NamedTuple):
+    """Columns of the key query that give a region."""
+
+    partition: Partition
+    cells: Sequence[Cell]
+
+
+def key_query(
+    tables: Mapping[ScopeEntry, Layout], match: Match
+) -> tuple[str, tuple[Partition, ...]] | None:
+    """Return the key query, and the partitions of its columns; None if a table has no narrow regions.
+
+    `match` is that of the first table, and its operands are the parameters. The others follow by LEFT JOINs. So it
+    returns all rows that may take part, and the values that have no partner yet. If there are no partitions, the
+    statement itself has all keys, and the query is not needed.
+    """
+    (first, first_layout), *joined = tables.items()
+    columns = _missing_key(first, first_layout, match.partition)
+    clauses, earlier = [_sql_of_entry(first, first_layout)], [first]
+    for entry, layout in joined:
+        if (join := _join(entry, layout, earlier)) is None:
+            return None
+        clauses.append(join[0])
+        columns += join[1]
+        earlier.append(entry)
+    conditions = (
+        f"{_sql_of(Cell(first, first_layout.table, column))} IN ({','.join('?' * len(operands))})"
+        for column, operands in zip(match.partition.columns, match.operands, strict=True)
+    )
+    shown = (
+        _sql_of(cell) if cell.column is cell.table.rowid_column else bucket_sql(_sql_of(cell))
+        for each in columns
+        for cell in each.cells
+    )
+    text = (
+        f"SELECT {', '.join(shown)} FROM {' '.join(clauses)} "
+        f"WHERE {' AND '.join(conditions)} LIMIT {MOST_KEYS + 1}"
+    )
+    return text, tuple(each.partition for each in columns)
+
+
+def _join(
+    entry: ScopeEntry, layout: Layout, earlier: Sequence[ScopeEntry]
+) -> tuple[str, list[_KeyColumns]] | None:
+    """Return the JOIN and the columns that a table adds to the key query.
+
+    Return None unless the columns of its key or of a lookup equal columns of `earlier` tables.
+    """
+    if any(each.alias == entry.alias for each in earlier):
+        return None
+    partners, conditions = {}, {}
+    for term in entry.terms:
+        if (other := term.partner) and other.entry in earlier and _shares_buckets(term, other):
+            sides = [_sql_of(Cell(entry, layout.table, term.column)), _sql_of(other)]
+            partners[term.name] = other
+            conditions[term.name] = " = ".join(sides if term.is_on_left else sides[::-1])
+    if (partition := next(layout.partitions(partners), None)) is None:
+        return None
+    joined = _KeyColumns(partition, [partners[name] for name in partition.names])
+    condition = " AND ".join(conditions[name] for name in partition.names)
+    clause = f"LEFT JOIN {_sql_of_entry(entry, layout)} ON {condition}"
+    return clause, [joined, *_missing_key(entry, layout, partition)]
+
+
+def _shares_buckets(term: Term, partner: Cell) -> bool:
+    """Return whether two columns are equal only if their values share a bucket."""
+    return compare_unconverted(term.column, partner.column) and has_buckets(
+        partner.table, partner.column
+    )
+
+
+def _missing_key(entry: ScopeEntry, layout: Layout, found_by: Partition) -> list[_KeyColumns]:
+    """Return the key of a table, unless its rows are found by that."""
+    if (key := layout.by_key) is None or found_by is key:
+        return []
+    return [_KeyColumns(key, [Cell(entry, layout.table, each) for each in key.columns])]
+
+
+def _sql_of_entry(entry: ScopeEntry, layout: Layout) -> str:
+    return f"{quote_name(layout.table.name)} {quote_name(entry.alias)}"
+
+
+def _sql_of(cell: Cell) -> str:
+    return f"{quote_name(cell.entry.alias)}.{quote_name(cell.column.name)}"

@@ -1,0 +1,130 @@
+"""How far the result of a statement can be trusted, and compared.
+
+The regions of an *ordinary* statement are known to cover all that it depends on. The list of its forms is positive:
+what nobody has thought of is not on it, and the commit replays its transaction.
+"""
+
+from __future__ import annotations
+
+from pyrqlite._plan.binding.column_values import has_subquery, uses_implicit_rowid
+from pyrqlite._plan.binding.used_tables import reach
+from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import shows_connection
+from pyrqlite._sql.schema import Schema, Table, written_table
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.volatile_functions import JSON_TABLES, Source, sources_of
+
+# fmt: off
+_ORDINARY_NODES = frozenset({
+    tree.Name, tree.NameList, tree.ObjectName, tree.TypeName,
+    tree.Literal, tree.Parameter, tree.Reference, tree.Call, tree.Unary, tree.Binary, tree.Like, tree.Between,
+    tree.In, tree.Collate, tree.Cast, tree.Case, tree.When, tree.Parentheses, tree.Subquery, tree.Exists,
+    tree.Query, tree.Select, tree.Values, tree.Star, tree.ResultColumn, tree.From, tree.Source, tree.Table,
+    tree.OrderingTerm, tree.Limit, tree.Window,
+    tree.Insert, tree.Update, tree.Delete, tree.Target, tree.Assignment, tree.Upsert, tree.Returning,
+    tree.DefaultValues,
+})
+# fmt: on
+_ORDINARY_JOINS = frozenset({",", "CROSS", "INNER", "LEFT", "OUTER", "JOIN"})
+_VOLATILE = Source.CLOCK | Source.RANDOM | Source.STATE
+
+
+def is_ordinary(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+    """Return whether a statement is ordinary. Triggers and cascades may take part: they get whole tables."""
+    if isinstance(root, tree.Definition | tree.Pragma | tree.Maintenance):
+        return True  # it tells only that it has succeeded, and the commit runs it anyway
+    if schema is None or not access.has_known_tables:
+        return False
+    return all(_is_ordinary_part(node, root, schema) for node in root.walk(tree.Node))
+
+
+def _is_ordinary_part(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
+    match node:
+        case tree.Table(name=name) | tree.Target(name=name):
+            table = schema.table(name.folded)
+            if table is None or name.folded.startswith("sqlite_"):
+                return name.folded in JSON_TABLES
+            if table.kind == "virtual":
+                return isinstance(root, tree.Insert)
+            return table.kind == "table" and not uses_implicit_rowid(root, table)
+        case tree.Source(join=join, using=using):
+            return using is None and _ORDINARY_JOINS.issuperset(join)
+        case tree.From() | tree.Limit():
+            return isinstance(root, tree.Query)  # a write would depend on the order of rows
+    return type(node) in _ORDINARY_NODES
+
+
+def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
+    """Return the table of an INSERT whose result is certain but for new keys; None for other statements."""
+    insert, table = statement.tree, written_table(statement, schema)
+    if not isinstance(insert, tree.Insert) or table is None:
+        return None
+    definitions = [table.definition, *(trigger.definition for trigger in table.triggers)]
+    may_skip_rows = (
+        insert.resolution in ("IGNORE", "FAIL")
+        or any(each.where or not each.assignments for each in insert.upserts)
+        or table.resolves_conflicts
+        or any(trigger.ignores for trigger in table.triggers)
+        or any(isinstance(each, tree.Unknown) for each in definitions)
+    )
+    shows_other_rows = insert.returning and (
+        insert.upserts or has_subquery(insert) or uses_implicit_rowid(insert.returning, table)
+    )
+    return None if insert.query or may_skip_rows or shows_other_rows else table
+
+
+def is_volatile(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether a statement may show or store something else each time, although the data are the same.
+
+    The driver cannot put constants into views and triggers, nor into the defaults that triggers use.
+    """
+    root = statement.tree
+    if not isinstance(root, tree.Query | tree.Write | tree.CreateTableAs | tree.Unknown):
+        return False
+    found = reach(statement, schema)
+    reached = [root, *found.definitions]
+    if schema is not None:
+        inserted = (name for trigger in found.triggers for name in trigger.inserts)
+        reached += [table.definition for table in filter(None, map(schema.table, inserted))]
+    if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Source.RANDOM:
+        return True  # all other calls in its own text become constants
+    return any(sources_of(node) & _VOLATILE for node in reached if node is not root) or any(
+        shows_connection(table.name.folded) for node in reached for table in node.walk(tree.Table)
+    )
+
+
+def steady_table(root: tree.Node, schema: Schema | None, access: Access) -> str | None:
+    """Return the target of a write if it copies from no table, and its triggers only write to others."""
+    if schema is None or not isinstance(root, tree.Write) or not access.has_known_tables:
+        return None
+    name = root.target.name.folded
+    triggers = [each.definition for table in access.written for each in schema.triggers_on(table)]
+    is_rewritten = any(
+        isinstance(trigger, tree.Unknown)
+        or any(target.name.folded == name for target in trigger.walk(tree.Target))
+        for trigger in triggers
+    )
+    return None if is_rewritten or root.has(tree.Table) or name in schema.views else name
+
+
+def shows_implicit_rowid(statement: Statement, schema: Schema | None, access: Access) -> bool:
+    """Return whether a statement or its views may use a rowid that is not a column."""
+    return schema is not None and any(
+        table.kind == "table" and uses_implicit_rowid(node, table)
+        for table in filter(None, map(schema.table, access.tables))
+        for node in with_views(statement, schema)
+    )
+
+
+def promises_order(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
+    return any(
+        node.has(tree.OrderingTerm) or isinstance(node, tree.Unknown)
+        for node in with_views(statement, schema)
+    )
+
+
+def with_views(statement: Statement, schema: Schema | None) -> list[tree.Node]:
+    """Return the tree of a statement, and the definitions of its views."""
+    return [statement.tree, *(view.definition for view in reach(statement, schema).views)]

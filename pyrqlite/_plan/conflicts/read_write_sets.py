@@ -1,0 +1,327 @@
+"""Find the read set and the write set of a statement.
+
+The footprint gives its tables, and whole tables are always right. The statements that ORMs send most get narrower
+regions, so that clients who use other rows do not conflict: INSERT of values, UPDATE and DELETE by key, and SELECT
+by a key or a lookup (a foreign key, or a prefix of an index), also with joins.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.column_values import (
+    NULL,
+    Cells,
+    assigned_cells,
+    has_subquery,
+    inserted_rows,
+    uses_implicit_rowid,
+)
+from pyrqlite._plan.binding.used_tables import Footprint, footprint
+from pyrqlite._plan.binding.where_terms import ScopeEntry, own_entries
+from pyrqlite._plan.conflicts.predicate import Layout, Picker, layouts_of, picker_of
+from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS, key_query, match_of
+from pyrqlite._plan.conflicts.regions import (
+    ANYTHING,
+    EVERYTHING,
+    MOST_BUCKETS,
+    SCHEMA,
+    Partition,
+    Region,
+    joint_bucket,
+)
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._protocol.messages import Item, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.parameters import bind_stored
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.types import Value
+
+
+class Access(NamedTuple):
+    """What a statement reads and writes with given values."""
+
+    read_set: frozenset[Region]
+    write_set: frozenset[Region]
+    tables: frozenset[str]  # read or written, folded; with EVERYTHING if they are unknown
+    written: frozenset[str]  # those of them that it writes
+    keys: Item | None = None  # a query for the keys and joined values that it reads too
+    partitions: tuple[Partition, ...] = ()  # that query has values for the columns of each
+    inserted: str | None = None  # the table of a single new row whose key SQLite makes
+
+    @property
+    def has_known_tables(self) -> bool:
+        """Whether `tables` lists them."""
+        return EVERYTHING not in self.tables
+
+    @property
+    def wide(self) -> frozenset[Region]:
+        """The read set for any row of its tables."""
+        if EVERYTHING in self.tables:
+            return frozenset({ANYTHING})
+        return frozenset(map(Region.whole_table, self.tables))
+
+    def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[Region]:
+        """Return the complete read set, given the rows of the query `keys`."""
+        if len(rows) > MOST_KEYS:
+            return self.wide
+        regions = set()
+        for row in rows:
+            cells = iter(row)
+            for partition in self.partitions:
+                values = [*islice(cells, len(partition.columns))]
+                if (number := joint_bucket(values)) is not None:
+                    regions.add(partition.region(number))
+                elif None not in values:
+                    return self.wide
+        return self.read_set | regions
+
+
+# Takes all fields as one tuple, and a third of the time.
+_access: Callable[[tuple[object, ...]], Access] = partial(tuple.__new__, Access)
+# Finds a narrow access by the values of a statement; None if these values allow none.
+_Narrow = Callable[[Sequence[Value]], Access | None]
+
+_ALL = frozenset({EVERYTHING})
+_NOTHING = frozenset[Region]()
+UNKNOWN = Access(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
+NO_ACCESS = Access(_NOTHING, _NOTHING, _NOTHING, _NOTHING)
+# The access of DDL, and of PRAGMA, ANALYZE and REINDEX.
+DEFINITION = Access(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
+# The access of a read that only DDL can change.
+ONLY_SCHEMA = Access(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHING)
+
+
+class AccessPlan(NamedTuple):
+    """What is known about the access of a statement before its values are."""
+
+    wide: Access  # whole tables
+    narrow: _Narrow | None = None
+
+
+def bind_access(statement: Statement, plan: AccessPlan, rows: Sequence[Sequence[Value]]) -> Access:
+    """Return the access of a statement that runs once for each row of values, as the application gave them."""
+    wide, narrow = plan
+    if narrow is None:
+        return wide
+    if len(rows) > MOST_KEYS:
+        if statement.verb != "INSERT":
+            return wide
+        # An INSERT reads only if it may leave the keys to SQLite.
+        with_nulls = narrow([None] * statement.placeholders.count) or wide
+        return wide._replace(read_set=with_nulls.read_set)
+    read_set: set[Region] = set()
+    write_set: set[Region] = set()
+    for row in rows:
+        access = narrow(row) or wide
+        read_set |= access.read_set
+        write_set |= access.write_set
+        if access.inserted is not None:  # SQLite tells only the last key that it has made
+            write_set.add(Region.unspecified_rows(access.inserted))
+    return wide._replace(read_set=frozenset(read_set), write_set=frozenset(write_set))
+
+
+def plan_access(statement: Statement, schema: Schema | None) -> AccessPlan:
+    """Return what follows from a statement and a schema for any values."""
+    if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
+        return AccessPlan(_access_of_definition(statement.tree))
+    return AccessPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
+
+
+def access_of_key_check(child: str, schema: Schema | None) -> Access:
+    """Return the access of PRAGMA foreign_key_check for one table: that, and its parents."""
+    if schema is None or (table := schema.tables.get(fold(child))) is None:
+        return UNKNOWN
+    tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
+    return Access(frozenset(map(Region.whole_table, tables)), _NOTHING, tables, _NOTHING)
+
+
+def _access_of_definition(node: tree.Node) -> Access:
+    match node:
+        case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
+            # Until the commit, other clients write the regions of the old name.
+            return DEFINITION._replace(
+                read_set=DEFINITION.read_set | {Region.whole_table(name.folded)}
+            )
+        case tree.CreateTableAs() | tree.Unknown():
+            return DEFINITION._replace(read_set=UNKNOWN.read_set)
+    return DEFINITION
+
+
+def _plan_rows(statement: Statement, schema: Schema) -> AccessPlan:
+    found = footprint(statement, schema)
+    if found is None:
+        return AccessPlan(UNKNOWN)
+    tables = found.read | found.written
+    read_set = frozenset(map(Region.whole_table, tables))
+    write_set = {
+        *map(Region.whole_table, found.written),
+        *map(Region.unspecified_rows, found.written),
+        *(Partition.by_existence(name).unspecified for name in found.vacated),
+    }
+    wide = Access(read_set, frozenset(write_set), tables, found.written)
+    return AccessPlan(wide, _narrow(statement.tree, schema, found, wide))
+
+
+def _narrow(node: tree.Node, schema: Schema, found: Footprint, wide: Access) -> _Narrow | None:
+    # Views, triggers, cascades and subqueries use rows that the statement's condition does not describe.
+    if not found.is_direct or has_subquery(node):
+        return None
+    layouts, entries = layouts_of(schema), own_entries(node, schema)
+    try:
+        if isinstance(node, tree.Insert):
+            return _narrow_insert(node, layouts[node.target.name.folded], wide)
+        tables = {each: layouts[fold(each.table.name)] for each in entries if each.table}
+    except NeedsServer:  # the driver does not know how such a table compares and replaces rows
+        return None
+    if not entries or len(tables) < len(entries):
+        return None
+    match node:
+        case tree.Query():
+            return _narrow_query(node, tables, wide)
+        case tree.Update(from_=None, limit=None) | tree.Delete(limit=None):
+            return _narrow_change(node, entries[0], tables[entries[0]], found, wide)
+    return None
+
+
+# Writes
+
+
+class _Entrance(NamedTuple):
+    """A partition that a row enters with new values. Without its region it would be a phantom to a lookup."""
+
+    partition: Partition
+    pick: Picker  # those of its values that the statement has
+    is_known: bool  # that is all
+
+
+def _entrance(partition: Partition, cells: Cells) -> _Entrance:
+    operands = [each for each in map(cells.get, partition.names) if each is not None]
+    return _Entrance(partition, picker_of(operands), len(operands) == len(partition.names))
+
+
+def _enter(regions: set[Region], entrances: Sequence[_Entrance], values: Sequence[Value]) -> None:
+    for lookup, pick, is_known in entrances:
+        if None not in (known := pick(values)):  # NULL equals nothing
+            regions.add((is_known and lookup.region_of(known)) or lookup.unspecified)
+
+
+def _narrow_insert(insert: tree.Insert, target: Layout, wide: Access) -> _Narrow | None:
+    rows = inserted_rows(insert, target.table)
+    if rows is None or uses_implicit_rowid(insert.returning, target.table):
+        return None
+    key, has_rowid = target.by_key, target.table.rowid_column is not None
+    whole, unspecified = Region.whole_table(target.name), Region.unspecified_rows(target.name)
+    keys = [picker_of([row[name] or NULL for name in key.names]) for row in rows] if key else []
+    entrances = [_entrance(lookup, row) for row in rows for lookup in target.lookups]
+    always, all_rows = frozenset({whole} if key else {whole, unspecified}), frozenset({whole})
+    tables, written = wide.tables, wide.written
+
+    def narrow(values: Sequence[Value]) -> Access | None:
+        # A duplicate needs no read set: the commit itself fails on it.
+        read_set, write_set, inserted = _NOTHING, {*always}, None
+        for pick in keys:
+            given = pick(values)
+            if given[0] is None and has_rowid:
+                # The key that SQLite makes depends on all others.
+                read_set, inserted = all_rows, target.name
+            else:
+                write_set.add((key and key.region_of(given)) or unspecified)
+        if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
+            return wide._replace(read_set=read_set)
+        if entrances:
+            _enter(write_set, entrances, values)
+        return _access((read_set, frozenset(write_set), tables, written, None, (), inserted))
+
+    names = {name for each in (key, *target.lookups) if each for name in each.names}
+    operands = [row[name] for row in rows for name in names]
+    if any(each is not None and each.number is not None for each in operands):
+        return narrow
+    constant = narrow(())
+    return lambda _: constant
+
+
+def _narrow_change(
+    write: tree.Update | tree.Delete,
+    entry: ScopeEntry,
+    target: Layout,
+    found: Footprint,
+    wide: Access,
+) -> _Narrow | None:
+    match = match_of(entry, target)
+    if match is None or match.partition is not target.by_key:
+        return None
+    # ON CONFLICT REPLACE deletes rows with other keys.
+    if target.table.resolves_conflicts or uses_implicit_rowid(write, target.table):
+        return None
+    cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else {}
+    # A row with a new key would be a phantom to those who have looked for that key.
+    if cells is None or cells.keys() & match.partition.names:
+        return None
+    # If SQLite sets more columns than the text does, a foreign key cascades to other rows of this table.
+    if tuple(sorted(cells)) != found.updated:
+        return None
+    key = match.partition
+    lookups = [each for each in target.lookups if cells.keys() & each.names]
+    # An index may also have columns of the key, whose values the condition gives.
+    known = {
+        name: each[0]
+        for name, each in zip(key.names, match.operands, strict=True)
+        if len(each) == 1
+    }
+    entrances = [_entrance(lookup, {**known, **cells}) for lookup in lookups]
+    unspecified, tables, written = key.unspecified, wide.tables, wide.written
+    always = frozenset({Region.whole_table(target.name), *map(Region.vacated_keys, found.vacated)})
+    is_delete = isinstance(write, tree.Delete)
+
+    def narrow(values: Sequence[Value]) -> Access | None:
+        if (buckets := match.buckets(values)) is None:
+            return None
+        read_set, write_set = {unspecified}, {*always}
+        for number in buckets:
+            read_set.add(region := key.region(number))
+            write_set.add(region)
+            if is_delete:
+                write_set.add(target.by_existence.region(number))
+        if entrances:
+            _enter(write_set, entrances, values)
+        return _access((frozenset(read_set), frozenset(write_set), tables, written, None, (), None))
+
+    return narrow
+
+
+# Queries
+
+
+def _narrow_query(
+    query: tree.Query, tables: Mapping[ScopeEntry, Layout], wide: Access
+) -> _Narrow | None:
+    if any(uses_implicit_rowid(query, layout.table) for layout in tables.values()):
+        return None
+    match = match_of(*next(iter(tables.items())))
+    if match is None or (found := key_query(tables, match)) is None:
+        return None
+    text, partitions = found
+    unspecified = frozenset(each.unspecified for each in (match.partition, *partitions))
+
+    def narrow(values: Sequence[Value]) -> Access | None:
+        if (buckets := match.buckets(values)) is None:
+            return None
+        read_set, keys = unspecified.union(map(match.partition.region, buckets)), None
+        if partitions:
+            if len(read_set) > MOST_BUCKETS:  # not worth sending the values twice
+                return None
+            bound = bind_stored(
+                [each.value(values) for operands in match.operands for each in operands]
+            )
+            if bound.templates:
+                return None  # the server would take a text for a blob
+            keys = item(text, bound.values)
+        return _access((read_set, _NOTHING, wide.tables, _NOTHING, keys, partitions, None))
+
+    return narrow

@@ -1,0 +1,486 @@
+"""Tell from a query and the schema whether two of its rows can agree in some values.
+
+The rows that agree in the terms of ORDER BY tie. So the question is what follows from those terms and from the
+equalities in WHERE and ON: a unique key gives the whole row of its table, and that may give a key of the next.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, words
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
+
+_AGGREGATES = words(
+    "avg count group_concat string_agg sum total median percentile percentile_cont percentile_disc "
+    "json_group_array json_group_object jsonb_group_array jsonb_group_object"
+)
+_NUMERIC = ("INTEGER", "REAL", "NUMERIC")
+_ROWID = "\0rowid"  # no column can have this name
+
+
+class RelationScope(NamedTuple):
+    """What the names in a query can mean."""
+
+    schema: Schema
+    # A name is None inside of its own definition.
+    common: Mapping[str, tuple[tree.CommonTable, RelationScope] | None]
+    outer: Rows | None = None
+
+    def with_tables(self, clause: tree.With | None) -> RelationScope:
+        """Return the scope after a WITH clause."""
+        if clause is None:
+            return self
+        scope = self._replace(common=(common := dict(self.common)))
+        common.update((table.name.folded, (table, scope)) for table in clause.tables)
+        return scope
+
+    def inside(self, name: str, defined: RelationScope) -> RelationScope:
+        """Return the scope in the definition of a common table or view. It ends any recursion."""
+        entered = {each: None for each, found in self.common.items() if found is None}
+        return defined._replace(common={**defined.common, **entered, name: None})
+
+    def reads_stored_rows(self, node: tree.Node) -> bool:
+        """Return whether a node may read a table or a view. If not, no statistics change its plan."""
+        for table in node.walk(tree.Table):
+            name = table.name.folded
+            if name in self.schema.tables or name in self.schema.views:
+                return True
+            found = self.common.get(name)
+            if found and self.inside(name, found[1]).reads_stored_rows(found[0]):
+                return True
+        return False
+
+
+@dataclass(eq=False)
+class Relation:
+    """An entry of FROM."""
+
+    name: str  # its alias, or its own name; as it was written
+    table: Table | None = None
+    rows: Rows | None = None  # of a view, common table or subquery
+    columns: Sequence[str] | None = None  # folded; None if they are not known
+    has_one_order: bool = False  # it has no index, so no statistics change the order of its rows
+
+    def column(self, name: str) -> str | None:
+        """Return the one name that a column has here; None if there is no such column."""
+        table = self.table
+        if table and table.is_rowid(name):
+            return fold(table.rowid_column.name) if table.rowid_column else _ROWID
+        if table and table.kind != "table" and name in ROWID_NAMES:
+            return _ROWID
+        return name if self.columns is None or name in self.columns else None
+
+
+class Cell(NamedTuple):
+    """A column of an entry of FROM."""
+
+    relation: Relation
+    name: str
+
+    @property
+    def collation(self) -> str:
+        """Its collation in upper case; empty if it is not known."""
+        table, rows = self.relation.table, self.relation.rows
+        if table and (column := table.column(self.name)):
+            return table.collation(column)
+        if rows and (value := self.definition):
+            return rows.collation(value)
+        return "BINARY"
+
+    @property
+    def affinity(self) -> str:
+        """Its affinity; empty if it is not a column of a table."""
+        column = self.relation.table and self.relation.table.column(self.name)
+        return column.affinity if column else ""
+
+    @property
+    def definition(self) -> tree.Expression | None:
+        """The expression of a column of a view, common table or subquery."""
+        rows, names = self.relation.rows, self.relation.columns
+        results = rows.results if rows else None
+        if results is None or names is None or len(names) != len(results):
+            return None
+        return results[names.index(self.name)][1]
+
+
+@dataclass
+class Known:
+    """What some rows have in common."""
+
+    cells: set[tuple[Cell, str]] = field(default_factory=set)  # equal by this collation
+    not_null: set[Cell] = field(default_factory=set)
+    relations: set[Relation] = field(default_factory=set)  # they have the same row of these
+    terms: set[object] = field(default_factory=set)  # the signatures of equal expressions
+
+    def has(self, cell: Cell, collation: str) -> bool:
+        """Return whether the rows have equal values in a column, by this collation."""
+        return cell.relation in self.relations or not self.cells.isdisjoint(
+            [(cell, "BINARY"), (cell, collation)]
+        )
+
+
+class Rows:
+    """The rows of a query. Of a compound query, `select` is the first part."""
+
+    def __init__(
+        self, query: tree.Query, scope: RelationScope, select: tree.Select | None = None
+    ) -> None:
+        first = query.cores[0]
+        self.query = query
+        self.scope = scope.with_tables(query.with_)
+        self.select = select or (first if isinstance(first, tree.Select) else None)
+        self.sources = self.select.from_.sources if self.select and self.select.from_ else []
+        self.relations = [_relation(source, self.scope) for source in self.sources]
+
+    # Names
+
+    def cell(self, expression: tree.Expression) -> Cell | None:
+        """Return the column of FROM that an expression is, with or without COLLATE."""
+        reference = _without_collation(expression)
+        found = self._candidates(reference) if isinstance(reference, tree.Reference) else []
+        return found[0] if len(found) == 1 else None
+
+    def _candidates(self, reference: tree.Reference) -> list[Cell]:
+        found = [
+            Cell(relation, name)
+            for relation in self.relations
+            if reference.table is None or reference.table.folded == fold(relation.name)
+            if (name := relation.column(reference.name.folded))
+        ]
+        return [cell for cell in found if cell.relation.columns is not None] or found
+
+    def _any_cell(self, expression: tree.Expression) -> Cell | None:
+        """Return the same as `cell`, also for a column of an outer query."""
+        outer = self.scope.outer
+        return self.cell(expression) or (outer._any_cell(expression) if outer else None)
+
+    def collation(self, expression: tree.Expression) -> str:
+        """Return the collation by which an expression is sorted."""
+        if explicit := _explicit_collation(expression):
+            return explicit
+        while isinstance(expression := tree.unwrap(expression), tree.Cast) or (
+            isinstance(expression, tree.Unary) and expression.operator == "+"
+        ):
+            expression = expression.operand
+        cell = self._any_cell(expression)
+        return cell.collation if cell else "BINARY"
+
+    @cached_property
+    def results(self) -> list[tuple[str, tree.Expression]] | None:
+        """The folded name and the value of each result column; None if they are not known."""
+        if self.select is None:
+            return None
+        found: list[tuple[str, tree.Expression]] = []
+        for column in self.select.columns:
+            if isinstance(column, tree.ResultColumn):
+                value = column.value
+                name = column.alias or (value.name if isinstance(value, tree.Reference) else None)
+                found.append((name.folded if name else fold(column.label), value))
+                continue
+            for relation in self.relations:
+                if column.table is None or column.table.folded == fold(relation.name):
+                    if relation.columns is None:
+                        return None
+                    found += ((name, reference_to(relation, name)) for name in relation.columns)
+        return found
+
+    @cached_property
+    def _aliases(self) -> Mapping[str, tree.Expression]:
+        columns = self.select.columns if self.select else []
+        named = (each for each in reversed(columns) if isinstance(each, tree.ResultColumn))
+        return {each.alias.folded: each.value for each in named if each.alias}
+
+    def _resolved(self, term: tree.Expression, *, is_order: bool) -> tree.Expression:
+        """Return a term of ORDER BY or GROUP BY, with the result column for its number or alias."""
+        match tree.unwrap(term):
+            case tree.Collate(operand, collation):
+                return tree.Collate(self._resolved(operand, is_order=is_order), collation)
+            case tree.Literal(int(number)) if 0 < number <= len(self.results or ()):
+                return (self.results or [])[number - 1][1]
+            case tree.Reference(None, None, name) if is_order or not self.cell(term):
+                return self._aliases.get(name.folded, term)
+        return term
+
+    @cached_property
+    def order(self) -> list[tree.Expression]:
+        """The values of ORDER BY."""
+        return [self._resolved(term.value, is_order=True) for term in self.query.order]
+
+    # What rows have in common
+
+    @cached_property
+    def conditions(self) -> list[tuple[tree.Expression, Relation | None]]:
+        """What holds for each row. That of a LEFT JOIN tells only about its own relation."""
+        found: list[tuple[tree.Expression, Relation | None]] = [
+            (each, None) for each in tree.conjuncts(self.select.where if self.select else None)
+        ]
+        if not any({"RIGHT", "FULL"} & {*source.join} for source in self.sources):
+            for place, source in enumerate(self.sources):
+                own = self.relations[place]
+                joined = [*tree.conjuncts(source.on)]
+                for name in source.using.folded if source.using else ():
+                    left = next((each for each in self.relations if each.column(name)), own)
+                    joined.append(
+                        tree.Binary(reference_to(left, name), "=", reference_to(own, name))
+                    )
+                found += ((each, own if "LEFT" in source.join else None) for each in joined)
+        return found
+
+    def known(self, terms: Iterable[tree.Expression], not_null: Iterable[Cell] = ()) -> Known:
+        """Return what rows have in common that agree in these terms."""
+        known = Known(not_null={*not_null})
+        for term in terms:
+            known.terms.add(self._signature(term))
+            if cell := self.cell(term):
+                known.cells.add((cell, self.collation(term)))
+        size = -1
+        while size < (size := len(known.cells) + len(known.not_null) + len(known.relations)):
+            for condition, only in self.conditions:
+                self._learn(condition, only, known)
+            known.relations.update(each for each in self.relations if _has_key(each, known))
+        return known
+
+    def _learn(self, condition: tree.Expression, only: Relation | None, known: Known) -> None:
+        match condition:
+            case tree.Unary("NOTNULL", value) | tree.Binary(value, "IS NOT", tree.Literal(None)):
+                if only is None and (cell := self.cell(value)):
+                    known.not_null.add(cell)
+            case tree.Unary("ISNULL", value):
+                if only is None and (cell := self.cell(value)):
+                    known.cells.add((cell, "BINARY"))
+            case tree.Binary(left, "=" | "IS" as operator, right):
+                self._learn_equality(left, right, only, known, allows_null=operator == "IS")
+            case tree.In(left, False, tree.Parentheses([right])):
+                self._learn_equality(left, right, only, known, allows_null=False)
+
+    def _learn_equality(
+        self,
+        left: tree.Expression,
+        right: tree.Expression,
+        only: Relation | None,
+        known: Known,
+        *,
+        allows_null: bool,
+    ) -> None:
+        if isinstance(left, tree.Parentheses) and isinstance(right, tree.Parentheses):
+            for pair in zip(left.items, right.items, strict=False):
+                self._learn_equality(*pair, only, known, allows_null=allows_null)
+            return
+        collation = (
+            _explicit_collation(left)
+            or _explicit_collation(right)
+            or self.collation(left if self._any_cell(left) else right)
+        )
+        for subject, value in (left, right), (right, left):
+            cell, other = self.cell(subject), self._any_cell(value)
+            if cell is None:
+                if only is None and self.is_same(value, known):
+                    known.terms.add(self._signature(subject))
+            # The number 1 in a column equals the texts '1' and '01'.
+            elif only in (None, cell.relation) and not (
+                other and other.affinity in _NUMERIC and cell.affinity in ("TEXT", "BLOB")
+            ):
+                if not allows_null:
+                    known.not_null.add(cell)
+                if self.is_same(value, known):
+                    known.cells.add((cell, collation))
+
+    def is_same(self, value: tree.Expression, known: Known, collation: str = "BINARY") -> bool:
+        """Return whether the rows have equal values of an expression, by this collation."""
+        if cell := self.cell(value):
+            return known.has(cell, collation)
+        if self._signature(value) in known.terms and self.collation(value) in ("BINARY", collation):
+            return True
+        if any(call.over or is_aggregate(call) for call in own_calls(value)):
+            return False
+        for reference in self._free_references(value):
+            cells = self._candidates(reference)
+            if not all(known.has(cell, "BINARY") for cell in cells):
+                return False
+            if not cells and reference.table is None and reference.name.folded in self._aliases:
+                return False
+        return True
+
+    def _free_references(self, value: tree.Expression) -> set[tree.Reference]:
+        """Return the references in an expression, but for those to the tables of its subqueries."""
+        found = set(value.walk(tree.Reference))
+        for query in value.walk(tree.Query):
+            if query.select:
+                inner = Rows(query, self.scope)
+                cells = ((each, inner.cell(each)) for each in query.walk(tree.Reference))
+                found -= {each for each, cell in cells if cell and cell.relation.columns}
+        return found
+
+    def _signature(self, value: tree.Expression) -> object:
+        """Return something that is equal for two spellings of an expression."""
+        return tuple(
+            (self.cell(node) or (node.table and node.table.folded, node.name.folded))
+            if isinstance(node, tree.Reference)
+            else (type(node), *(_plain(getattr(node, name)) for name in node.__match_args__))
+            for node in tree.unwrap(value).walk(tree.Node)
+            if not isinstance(node, tree.Name)
+        )
+
+    # Answers
+
+    @cached_property
+    def is_plain(self) -> bool:
+        """Whether each of its rows is one row of FROM."""
+        select = self.query.select
+        return select is not None and not (
+            select.is_distinct or select.group or self._is_aggregated
+        )
+
+    @cached_property
+    def _is_aggregated(self) -> bool:
+        """Whether it has one row of aggregates."""
+        select = self.query.select
+        if select is None or select.group:
+            return False
+        parts = filter(None, (*select.columns, select.having))
+        return any(is_aggregate(call) for part in parts for call in own_calls(part))
+
+    def is_unique(self, terms: Sequence[tree.Expression], not_null: Iterable[Cell] = ()) -> bool:
+        """Return whether no two of its rows agree in these terms."""
+        select = self.query.select
+        if select is None:
+            match self.query.cores:
+                case [tree.Values([_])]:
+                    return True
+            return self.query.operators[-1:] not in ((), ("UNION ALL",)) and self.shows_only(terms)
+        if self._is_aggregated:
+            return True
+        known = self.known(terms, not_null)
+        if self.is_plain:
+            return known.relations.issuperset(self.relations)
+        identity = [self._resolved(each, is_order=False) for each in select.group]
+        if not identity:
+            if self.results is None:
+                return False
+            identity = [value for _, value in self.results]
+            if any(self.collation(each) != "BINARY" for each in identity):
+                return False  # DISTINCT shows the first of 'a' and 'A'
+        # Any other term has the value of some row of the group.
+        of_group = self.known(identity)
+        return all(self.is_same(each, known, self.collation(each)) for each in identity) and all(
+            self.is_same(term, of_group, self.collation(term))
+            or any(map(is_aggregate, own_calls(term)))
+            for term in terms
+        )
+
+    def shows_only(self, terms: Sequence[tree.Expression]) -> bool:
+        """Return whether rows that agree in these terms have the same results. Then any of them will do."""
+        if self.results is None:
+            return False
+        if self.query.operators:  # the conditions of its first part do not hold for the others
+            exact = {self._signature(each) for each in terms if self.collation(each) == "BINARY"}
+            return all(self._signature(value) in exact for _, value in self.results)
+        known = self.known(terms)
+        if not self.is_plain and any(
+            self._signature(term) not in {self._signature(value) for _, value in self.results}
+            for term in terms
+        ):
+            return False
+        return all(self.is_same(value, known) for _, value in self.results)
+
+
+def reference_to(relation: Relation, column: str) -> tree.Reference:
+    """Return an expression for a column. It has no place in the text."""
+    table, name = (tree.Name(each, fold(each), "") for each in (relation.name, column))
+    return tree.Reference(None, table, name)
+
+
+def _relation(source: tree.Source, scope: RelationScope) -> Relation:
+    alias = source.alias.text if source.alias else None
+    if isinstance(source.relation, tree.From):
+        return Relation(alias or "")
+    if isinstance(source.relation, tree.Subquery):
+        return _derived(alias or f"({source.start})", source.relation.query, None, scope)
+    written = source.relation.name
+    name, alias = written.folded, alias or written.name.text
+    if written.schema is None and name in scope.common:
+        if (found := scope.common[name]) is None:
+            return Relation(alias)
+        return _derived(
+            alias, found[0].subquery.query, found[0].columns, scope.inside(name, found[1])
+        )
+    if view := scope.schema.views.get(name):
+        if isinstance(view.definition, tree.Unknown) or scope.common.get(name, ()) is None:
+            return Relation(alias)
+        scope = scope.inside(name, RelationScope(scope.schema, {}))
+        return _derived(alias, view.definition.query, view.definition.columns, scope)
+    table = scope.schema.tables.get(name)
+    if table is None:  # a function such as json_each, a table of SQLite, or a mistake
+        return Relation(alias, has_one_order=True)
+    columns = [fold(each.name) for each in table.columns] or None
+    return Relation(alias, table, None, columns, has_one_order=name.startswith("sqlite_"))
+
+
+def _derived(
+    alias: str, query: tree.Query, names: tree.NameList | None, scope: RelationScope
+) -> Relation:
+    rows = Rows(query, scope)
+    columns = names.folded if names else tuple(name for name, _ in rows.results or ()) or None
+    return Relation(alias, None, rows, columns, has_one_order=not scope.reads_stored_rows(query))
+
+
+def _has_key(relation: Relation, known: Known) -> bool:
+    """Return whether rows with so much in common have the same row of a relation."""
+    table, rows = relation.table, relation.rows
+    if rows is not None:
+        match rows.query.limit and rows.query.limit.count:
+            case tree.Literal(0 | 1):
+                return True
+        cells = (Cell(relation, name) for name in relation.columns or ())
+        values = {c: value for c in cells if known.has(c, c.collation) and (value := c.definition)}
+        inner = (rows.cell(value) for cell, value in values.items() if cell in known.not_null)
+        return rows.is_unique([*values.values()], filter(None, inner))
+    if table is None:
+        return False
+    rowid = fold(table.rowid_column.name) if table.rowid_column else _ROWID
+    if any(cell == (relation, rowid) for cell, _ in known.cells):
+        return True
+    return any(
+        all(
+            (column := table.column(name or "")) is not None
+            and known.has(cell := Cell(relation, fold(column.name)), collation.upper())
+            and (column.not_null or cell in known.not_null)
+            for name, collation in zip(index.columns, index.collations, strict=True)
+        )
+        for index in table.unique_indexes
+        if not index.partial
+    )
+
+
+def _without_collation(expression: tree.Expression) -> tree.Expression:
+    while isinstance(expression := tree.unwrap(expression), tree.Collate):
+        expression = expression.operand
+    return expression
+
+
+def _explicit_collation(expression: tree.Expression) -> str:
+    return next((each.collation.text.upper() for each in expression.walk(tree.Collate)), "")
+
+
+def _plain(value: object) -> object:
+    """Return a field of a node for a signature, without the nodes in it."""
+    if isinstance(value, tree.Name):
+        return value.folded
+    return len(value) if isinstance(value, list) else isinstance(value, tree.Node) or value
+
+
+def own_calls(node: tree.Node) -> Iterator[tree.Call]:
+    """Yield the calls in a node, without those in subqueries."""
+    inner = {call for query in node.walk(tree.Query) for call in query.walk(tree.Call)}
+    return (call for call in node.walk(tree.Call) if call not in inner)
+
+
+def is_aggregate(call: tree.Call) -> bool:
+    """Return whether it is one of SQLite's aggregates, without a window."""
+    is_extreme = call.function in ("min", "max") and len(call.arguments) == 1
+    return call.over is None and (is_extreme or call.function in _AGGREGATES)

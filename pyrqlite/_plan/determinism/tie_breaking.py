@@ -1,0 +1,310 @@
+"""Make a write choose the same rows on every node: if rows can tie, add a key to the order.
+
+Among rows that tie, SQLite takes the one that it finds first. That depends on the statistics of each node.
+
+    UPDATE job SET owner = ? WHERE id = (SELECT id FROM job ORDER BY priority LIMIT 1)
+    UPDATE job SET owner = ? WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIMIT 1)
+
+If an index has the order, the new terms follow that index. So it still serves, and gives the same row as before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from pyrqlite._plan.determinism.functional_dependencies import (
+    Cell,
+    Known,
+    Relation,
+    RelationScope,
+    Rows,
+    reference_to,
+)
+from pyrqlite._plan.determinism.volatile_calls import keep_names
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import Index, Schema, Table
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.text_edits import Edit, splice
+
+
+class _Term(NamedTuple):
+    """A new entry of ORDER BY."""
+
+    relation: Relation
+    column: str
+    is_descending: bool = False
+    collation: str = ""  # if it is not that of the column
+
+    @property
+    def value(self) -> tree.Expression:
+        value = reference_to(self.relation, self.column)
+        name = tree.Name(self.collation, fold(self.collation), "")
+        return tree.Collate(value, name) if self.collation else value
+
+    @property
+    def is_rowid(self) -> bool:
+        return self.relation.table is not None and self.relation.table.is_rowid(self.column)
+
+    @property
+    def sql(self) -> str:
+        # Without its table, the name could mean a result column.
+        name = f"{quote_name(self.relation.name)}.{quote_name(self.column)}"
+        collation = f" COLLATE {quote_name(self.collation)}" if self.collation else ""
+        return name + collation + " DESC" * self.is_descending
+
+
+def break_ties(statement: Statement, schema: Schema, *, by_rowid: bool = True) -> Statement:
+    """Return a write with a key in each order that needs one and can take one; the same one if none does.
+
+    Without `by_rowid`, rows may still tie if only a rowid that is not a column tells them apart.
+    """
+    root = statement.tree
+    if not isinstance(root, tree.Write | tree.CreateTableAs):
+        return statement
+    edits = [edit for edit in find_ties(root, schema, by_rowid) if edit]
+    if edits and isinstance(root, tree.CreateTableAs):
+        columns = root.query.walk(tree.ResultColumn)
+        edits += keep_names([each for each in columns if not each.alias], edits)
+    return statement.variant(splice(statement.text, edits)) if edits else statement
+
+
+def find_ties(root: tree.Node, schema: Schema, by_rowid: bool = True) -> list[Edit | None]:
+    """Return an entry for each choice among rows that can tie: the edit that adds a key, or None if none can."""
+    if not (root.has(tree.From) or root.has(tree.Limit)):
+        return []
+    return [_add_key(rows, by_rowid) for rows in _choices(root, schema) if _can_tie(rows)]
+
+
+def may_choose_rows(statement: Statement) -> bool:
+    """Return whether a statement may need a key in an order. Then its plan needs the current schema."""
+    root = statement.tree
+    if not isinstance(root, tree.Write | tree.CreateTableAs) or not root.has(tree.From):
+        return False
+    return any(_choices(root, Schema(0, False, {}, {}, {})))
+
+
+def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
+    """Return whether the order of the new rows decides their keys, or which of them conflict."""
+    key = table.rowid_column if table else None
+    makes_keys = key and insert.columns and fold(key.name) not in insert.columns.folded
+    return bool(makes_keys or insert.upserts or insert.resolution in ("IGNORE", "REPLACE"))
+
+
+# Where the order of rows matters
+
+
+def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
+    """Yield the queries of which only some rows count, or whose order has an effect."""
+    waiting = [(root, RelationScope(schema, {}), False)]
+    while waiting:
+        node, scope, is_chosen = waiting.pop()
+        match node:
+            case tree.Returning():  # it is not stored
+                pass
+            case tree.Exists(tree.Subquery(query)):
+                waiting += _parts(query, scope)
+            case tree.Query():
+                if is_chosen or has_limit(node):
+                    yield Rows(node, scope)
+                waiting += _parts(node, scope)
+            case tree.Subquery(query):  # as a value, it is its first row
+                waiting.append((query, scope, True))
+            case tree.Insert() | tree.Update() | tree.Delete():
+                scope = scope.with_tables(node.with_)
+                target = Rows(_as_query(node), RelationScope(schema, {}))
+                if has_limit(target.query):
+                    yield target
+                ordered = None
+                if isinstance(node, tree.Insert) and node.query and node.query.order:
+                    table = schema.table(node.target.name.folded)
+                    ordered = node.query if depends_on_order(node, table) else None
+                inner = scope._replace(outer=target)
+                waiting += ((part, inner, part is ordered) for part in node.children())
+            case tree.In(among=rows) | tree.Source(relation=rows) | tree.CommonTable(subquery=rows):
+                waiting += ((part, scope, False) for part in node.children() if part is not rows)
+                waiting.append(
+                    (rows.query if isinstance(rows, tree.Subquery) else rows, scope, False)
+                )
+            case _:
+                waiting += ((part, scope, False) for part in node.children())
+
+
+def _parts(
+    query: tree.Query, scope: RelationScope
+) -> Iterator[tuple[tree.Node, RelationScope, bool]]:
+    for part in query.children():
+        rows = Rows(query, scope, part if isinstance(part, tree.Select) else None)
+        yield part, rows.scope if part is query.with_ else rows.scope._replace(outer=rows), False
+
+
+def _as_query(write: tree.Write) -> tree.Query:
+    """Return a query for the rows that an UPDATE or DELETE finds; for an INSERT, one for its table."""
+    target = write.target
+    source = tree.Source((), tree.Table(target.name, None), target.alias, None, None, None)
+    where, order, limit = (
+        (None, [], None)
+        if isinstance(write, tree.Insert)
+        else (write.where, write.order, write.limit)
+    )
+    select = tree.Select(False, [tree.Star(None)], tree.From([source]), where, [], None, [])
+    return tree.Query(None, [select], (), order, limit)
+
+
+def has_limit(query: tree.Query) -> bool:
+    """Return whether LIMIT or OFFSET may leave out rows."""
+    match query.limit:
+        case (
+            None | tree.Limit(count=tree.Unary("-", tree.Literal()), offset=None | tree.Literal(0))
+        ):
+            return False
+    return True
+
+
+def _can_tie(rows: Rows) -> bool:
+    if not any(map(rows.scope.reads_stored_rows, rows.query.cores)):
+        return False
+    if rows.is_unique(rows.order) or rows.shows_only(rows.order):
+        return False
+    if rows.query.operators:
+        return True
+    # One list of rows is read from its beginning on every node.
+    single = rows.known(()).relations
+    others = [each for each in rows.relations if each not in single]
+    return len(others) > 1 or not all(each.has_one_order for each in others)
+
+
+# The new terms
+
+
+def _add_key(rows: Rows, by_rowid: bool) -> Edit | None:
+    if not rows.is_plain:
+        return None
+    keys = {each: _key_terms(rows, each) for each in rows.relations}
+    terms: list[_Term] = []
+
+    def known(more: Sequence[_Term] = ()) -> Known:
+        return rows.known([*rows.order, *(term.value for term in (*terms, *more))])
+
+    # In most joins, the key of one table gives the rows of all.
+    for relation in sorted(keys, key=lambda each: -len(known(keys[each]).relations)):
+        for term in keys[relation]:
+            cell = rows.cell(term.value)
+            if cell is None:  # two entries of FROM have this name
+                return None
+            if not known().has(cell, rows.collation(term.value)):
+                terms.append(term)
+    if not known().relations.issuperset(rows.relations):
+        return None
+    if not (by_rowid or (terms := [each for each in terms if not each.is_rowid])):
+        return None
+    query, text = rows.query, ", ".join(term.sql for term in terms)
+    if query.order:
+        return Edit(query.order[-1].stop, query.order[-1].stop, f", {text}")
+    if query.limit:
+        return Edit(query.limit.start, query.limit.start, f"ORDER BY {text} ")
+    return Edit(query.stop, query.stop, f" ORDER BY {text}")
+
+
+def _key_terms(rows: Rows, relation: Relation) -> list[_Term]:
+    """Return terms that tell the rows of a table apart. Those at the end may be needless."""
+    table = relation.table
+    if table is None or table.kind != "table":
+        return []
+    uses = [use for index in table.indexes if (use := _use_of(rows, relation, table, index))]
+    _, is_reversed, terms = max(uses, key=lambda use: use.rank, default=_Use((), False, []))
+    # A declared key comes first: the rowids of equal rows may differ between nodes.
+    primary = next((index for index in table.indexes if index.origin == "pk"), None)
+    if primary:
+        terms += _index_terms(relation, table, primary, is_reversed=is_reversed)
+    elif table.keys:
+        terms += (_Term(relation, column.name, is_reversed) for column in table.keys[0])
+    if table.rowid_name:  # a primary key may be NULL in several rows
+        terms.append(_Term(relation, table.rowid_name, is_reversed))
+    return terms
+
+
+class _Use(NamedTuple):
+    """How SQLite can read the rows of a query from an index."""
+
+    rank: tuple[int, ...]  # the higher, the more likely
+    is_reversed: bool
+    rest: list[_Term]  # its columns after those that the query compares and sorts by
+
+
+def _use_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _Use | None:
+    """Return how an index serves the order of a query; if there is none, how it serves the conditions."""
+    definition = index.definition
+    used = {name.folded for each, _ in rows.conditions for name in each.walk(tree.Name)}
+    where = definition.where if isinstance(definition, tree.CreateIndex) else None
+    if where and any(each.name.folded not in used for each in where.walk(tree.Reference)):
+        return None
+    constant = {cell for cell, _ in rows.known(()).cells}
+    rest = _index_terms(relation, table, index, is_reversed=False)
+    equal = 0
+    while rest and Cell(relation, fold(rest[0].column)) in constant:
+        rest, equal = rest[1:], equal + 1
+    order = [
+        (rows.cell(value), term.direction == "DESC")
+        for value, term in zip(rows.order, rows.query.order, strict=True)
+        if rows.cell(value) not in constant
+    ]
+    served, is_reversed = 0, False
+    for (cell, is_descending), term in zip(order, rest, strict=False):
+        # An expression is taken for that of the index. If it is another one, the order is still total.
+        if cell != (Cell(relation, fold(term.column)) if term.column else None):
+            break
+        if served and is_reversed != (is_descending != term.is_descending):
+            break
+        served, is_reversed = served + 1, is_descending != term.is_descending
+    has_range = bool(rest) and Cell(relation, fold(rest[0].column)) in _ranges(rows)
+    if not (served if order else equal or has_range or index.partial):
+        return None
+    rest = _index_terms(relation, table, index, is_reversed=is_reversed)[equal + served :]
+    if served < len(order) or not all(term.column for term in rest):
+        rest = []
+    return _Use((served, equal, has_range, index.partial, -len(index.columns)), is_reversed, rest)
+
+
+def _ranges(rows: Rows) -> Iterator[Cell | None]:
+    """Yield the columns that a condition keeps within a range or a list."""
+    for condition, _ in rows.conditions:
+        match condition:
+            case tree.Binary(left, "<" | "<=" | ">" | ">=", right):
+                yield from (rows.cell(left), rows.cell(right))
+            case tree.Between(operand, False) | tree.In(operand, False):
+                yield rows.cell(operand)
+
+
+def _index_terms(
+    relation: Relation, table: Table, index: Index, *, is_reversed: bool
+) -> list[_Term]:
+    """Return the order of an index. An expression has an empty name."""
+    terms = []
+    directions = _directions(table, index)
+    for name, collation, is_descending in zip(
+        index.columns, index.collations, directions, strict=True
+    ):
+        column = table.column(name or "")
+        is_own = column is not None and table.collation(column) == collation.upper()
+        terms.append(
+            _Term(relation, name or "", is_descending != is_reversed, "" if is_own else collation)
+        )
+    return terms
+
+
+def _directions(table: Table, index: Index) -> list[bool]:
+    """Return for each column of an index whether it is descending."""
+    if isinstance(index.definition, tree.CreateIndex):
+        return [each.direction == "DESC" for each in index.definition.columns]
+    names = [fold(name or "") for name in index.columns]
+    for key in table.definition.walk(tree.Constraint):
+        match key:
+            case tree.PrimaryKey(columns=[]) if index.origin == "pk":
+                return [key.is_descending]
+            case tree.PrimaryKey(columns) | tree.Unique(columns):
+                listed = [each.name.folded for each in key.walk(tree.Reference)]
+                if listed == names and len(columns) == len(names):
+                    return [each.direction == "DESC" for each in columns]
+    return [False] * len(names)

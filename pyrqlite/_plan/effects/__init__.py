@@ -1,0 +1,1 @@
+"""The side effects of a write: counters, foreign keys, ON CONFLICT, PRAGMAs."""

@@ -1,0 +1,155 @@
+"""What a write does to `last_insert_rowid()`, `changes()` and `total_changes()`.
+
+All clients share one connection to SQLite on each node. So the rowid in a result is that of somebody's earlier
+write, unless the statement has inserted a row. If its count does not tell that, the request sets the rowid first.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.statement_shape import resolution
+from pyrqlite._plan.binding.system_table_names import LAST_ROWID, create
+from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
+from pyrqlite._protocol.messages import Item
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, written_table
+from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
+
+# It stands for "no row was inserted". An arbitrary number: programs do use the smallest and the largest one.
+NO_ROWID = -7_391_846_205_117_463_529
+
+
+def set_rowid(rowid: int = NO_ROWID) -> list[Item]:
+    """Return statements after which `last_insert_rowid()` is this number, on every node."""
+    return [
+        create(LAST_ROWID),
+        f"INSERT INTO {LAST_ROWID} VALUES ({rowid})",
+        f"DELETE FROM {LAST_ROWID}",
+    ]
+
+
+class Counts(NamedTuple):
+    """What the count of a write says about the state of its connection."""
+
+    # It may insert a row that has a rowid.
+    may_insert: bool = False
+    # It may also count rows without that, as an upsert does.
+    is_ambiguous: bool = False
+    # One run inserts one row at most.
+    is_one_row: bool = False
+    # Triggers, foreign keys or a virtual table may change rows, which only `total_changes()` counts.
+    has_side_effects: bool = True
+    # It writes to a view, so `changes()` is 0 even if it returns rows.
+    is_view: bool = False
+
+
+def plan_counts(statement: Statement, schema: Schema | None) -> Counts:
+    """Return what the count of a write says."""
+    node = statement.tree
+    if not isinstance(node, tree.Write):
+        may_insert = statement.kind is StatementKind.WRITE and statement.verb != "DELETE"
+        return Counts(may_insert, is_ambiguous=may_insert)
+    name, table = node.target.name.folded, written_table(statement, schema)
+    if schema is not None and name in schema.views:
+        return Counts(is_view=True)
+    events = _events(node)
+    may_replace = resolution(statement) == "REPLACE" or (
+        table is not None and table.resolves_conflicts
+    )
+    if may_replace and schema is not None and schema.has_recursion:
+        events.append("DELETE")
+    has_side_effects = (
+        schema is None
+        or table is None
+        or table.kind == "virtual"
+        or any(each.writes and any(map(each.fires_on, events)) for each in table.triggers)
+        or ((may_replace or events != ["INSERT"]) and _has_actions(name, schema))
+    )
+    if not isinstance(node, tree.Insert):
+        return Counts(has_side_effects=has_side_effects)
+    may_insert = table is None or not table.without_rowid
+    is_ambiguous = may_insert and (node.has_update or table is None)
+    return Counts(may_insert, is_ambiguous, _is_one_row(node), has_side_effects)
+
+
+def _events(write: tree.Write) -> list[str]:
+    if isinstance(write, tree.Insert):
+        return ["INSERT", "UPDATE"] if write.has_update else ["INSERT"]
+    return ["UPDATE" if isinstance(write, tree.Update) else "DELETE"]
+
+
+def _has_actions(parent: str, schema: Schema) -> bool:
+    """Return whether a foreign key may pass a change of this table on to other rows."""
+    return schema.enforces_foreign_keys and any(
+        {key.on_delete, key.on_update} - {"NO ACTION", "RESTRICT"}
+        for _, key in schema.references.get(parent, ())
+    )
+
+
+def _is_one_row(insert: tree.Insert) -> bool:
+    match insert.query:
+        case None:
+            return len(insert.rows) <= 1
+        case tree.Query(cores=[tree.Select() as select]):
+            return select.from_ is None
+    return False
+
+
+def changing_call(statement: Statement, calls: Calls, counts: Counts, runs: int) -> str | None:
+    """Return a function whose value the write changes between two calls, so that no constant can replace it."""
+    node = statement.tree
+    returning = node.returning if isinstance(node, tree.Write) else None
+    for call in calls.all:
+        if call.function == "last_insert_rowid":
+            is_returned = returning is not None and call.start > returning.start
+            if counts.may_insert and (runs > 1 or not counts.is_one_row or is_returned):
+                return call.function
+        elif call.function in STATE_FUNCTIONS and runs > 1:
+            return call.function
+    return None
+
+
+def reads_rowid(calls: Calls) -> bool:
+    """Return whether one of the calls is `last_insert_rowid()`."""
+    return any(call.function == "last_insert_rowid" for call in calls.all)
+
+
+def needs_own_rowid(statement: Statement) -> bool:
+    """Return whether a script with this statement has to begin with `set_rowid`."""
+    node = statement.tree
+    return (isinstance(node, tree.Insert) and node.has_update) or reads_rowid(calls_in(statement))
+
+
+def writes_internally(statement: Statement, schema: Schema | None, *, has_keys_off: bool) -> bool:
+    """Return whether DDL may write rows: a virtual table fills its own tables, and foreign keys empty a parent."""
+    match statement.tree:
+        case tree.CreateVirtualTable():
+            return True
+        case tree.Drop(kind="table", name=name) if not has_keys_off:
+            return schema is None or (
+                schema.enforces_foreign_keys and _is_linked(name.folded, schema)
+            )
+    return False
+
+
+def _is_linked(table: str, schema: Schema) -> bool:
+    """Return whether a table is the parent or the child of a foreign key."""
+    return table in schema.tables and any(
+        table in (parent, child) for parent, keys in schema.references.items() for child, _ in keys
+    )
+
+
+def appended_table(statement: Statement, schema: Schema | None) -> str | None:
+    """Return the folded name of the table, if each row that a write counts gets the rowid after the largest."""
+    node, table = statement.tree, written_table(statement, schema)
+    if not isinstance(node, tree.Insert) or node.has_update or schema is None or table is None:
+        return None
+    if table.kind != "table" or table.without_rowid or table.rowid_column is not None:
+        return None
+    if node.columns is not None and any(map(table.is_rowid, node.columns.folded)):
+        return None
+    found, name = footprint(statement, schema), fold(table.name)
+    return None if found is None or name in found.rekeyed | found.deleted else name

@@ -1,0 +1,82 @@
+"""Find the statements that may do something else with foreign keys on than with them off."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._plan.binding.cascades import (
+    Change,
+    actions_after,
+    changes_of,
+    consequences,
+    fired_by,
+    may_remove,
+)
+from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+
+
+def ddl_uses_keys(definition: Statement) -> bool:
+    """Return whether foreign keys may change what DDL does. It asserts no schema, so none is asked."""
+    match definition.tree:
+        case tree.Drop("table") | tree.Unknown():
+            return True
+        case tree.AlterTable() as node:
+            return node.has(tree.ForeignKey)
+    return False
+
+
+def may_use_keys(statements: Sequence[Statement], schema: Schema | None) -> bool:
+    """Return whether a foreign key may act on these statements, or fail one. `schema` is the one before them."""
+    if schema is None or not schema.enforces_foreign_keys:
+        return schema is None
+    definitions = [each for each in statements if each.kind is StatementKind.DEFINITION]
+    writes = [each for each in statements if each.kind is StatementKind.WRITE]
+    if any(map(ddl_uses_keys, definitions)):
+        return True
+    if writes and schema.keep(_has_unknown_keys, schema):
+        return True
+    if definitions and writes:  # the schema lacks their tables and triggers
+        return bool(schema.references) or any(d.tree.has(tree.ForeignKey) for d in definitions)
+    return bool(schema.references) and any(
+        schema.keep(_write_uses_keys, each, schema)
+        if each.recurs
+        else _write_uses_keys(each, schema)
+        for each in writes
+    )
+
+
+def _has_unknown_keys(schema: Schema) -> bool:
+    tables = schema.tables.values()
+    return any(isinstance(each.definition, tree.Unknown) and each.foreign_keys for each in tables)
+
+
+def _write_uses_keys(write: Statement, schema: Schema) -> bool:
+    if not isinstance(write.tree, tree.Write):
+        return True
+    changes = consequences(schema, changes_of(write.tree))
+    triggers = (each.definition for change in changes for each in fired_by(schema, change))
+    if any(isinstance(each, tree.Unknown) or each.has(tree.Unknown) for each in triggers):
+        return True
+    linked = [change for change in changes if _is_linked(change.table, schema)]
+    if any(_meets_key(change, schema) for change in linked):
+        return True
+    # If a key names no unique columns of its parent, SQLite cannot even compile the write.
+    return bool(linked) and footprint(write, schema) is None
+
+
+def _is_linked(name: str, schema: Schema) -> bool:
+    table = schema.tables.get(name)
+    return table is not None and bool(table.foreign_keys or name in schema.references)
+
+
+def _meets_key(change: Change, schema: Schema) -> bool:
+    """Return whether a change may remove a parent, or give a child another one."""
+    table = schema.tables[change.table]
+    if any(actions_after(schema, change)):
+        return True
+    if change.event == "UPDATE":
+        return any(may_remove(table, key.columns, change) for key in table.foreign_keys)
+    return change.event == "INSERT" and bool(table.foreign_keys)

@@ -1,0 +1,158 @@
+"""What SQLite undoes if a write violates a constraint, or a trigger raises an error.
+
+    ABORT     the statement
+    FAIL      nothing: what the statement has done so far stays
+    ROLLBACK  the transaction
+
+The server sends only the text of the error, and always undoes the whole request. So the driver looks in the
+schema for what can have this text. See https://www.sqlite.org/lang_conflict.html.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.cascades import Change, changes_of, consequences, fired_by, own_changes
+from pyrqlite._plan.binding.where_terms import is_found_by_key
+from pyrqlite._protocol.error_mapping import is_built_in_message
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table, written_table
+from pyrqlite._sql.statement import Statement
+
+
+class Violation(NamedTuple):
+    """What the error of a write means."""
+
+    is_raised: bool  # by RAISE in a trigger
+    resolutions: frozenset[str]  # more than one if several causes have the same text
+
+
+def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
+    """Return what it means that a write has failed with this text. FAIL is ABORT if it has nothing to keep."""
+    changes = consequences(schema, own_changes(statement, schema))
+    triggers = [trigger for change in changes for trigger in fired_by(schema, change)]
+    raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
+    found = raised or {
+        change.resolution or declared or "ABORT"
+        for change in changes
+        if change.event != "DELETE" and change.table in schema.tables
+        for declared in _declared_resolutions(text, schema.tables[change.table])
+    }
+    if "FAIL" in found and _fails_before_any_change(text, statement, schema, changes):
+        found = found - {"FAIL"} | {"ABORT"}
+    # If IGNORE or REPLACE cannot resolve a conflict, SQLite aborts.
+    resolutions = {each if each in ("FAIL", "ROLLBACK") else "ABORT" for each in found}
+    return Violation(bool(raised), frozenset(resolutions or {"ABORT"}))
+
+
+# Triggers
+
+
+def trigger_definitions(schema: Schema | None) -> list[tree.Node]:
+    """Return the trees of all triggers."""
+    groups = () if schema is None else schema.triggers.values()
+    return [trigger.definition for group in groups for trigger in group]
+
+
+def raised_resolutions(text: str, definitions: Iterable[tree.Node]) -> set[str]:
+    """Return the resolution of each RAISE in these trees that can have this message."""
+    computed = "(?!)" if is_built_in_message(text) else ".*"
+    return {
+        each.resolution
+        for definition in definitions
+        for each in definition.walk(tree.Raise)
+        if each.message is not None and re.fullmatch(_pattern(each.message, computed), text, re.S)
+    }
+
+
+def _pattern(message: tree.Expression, computed: str) -> str:
+    """Return a regular expression for the values of a message; `computed` if no part of it is known."""
+    match tree.unwrap(message):
+        case tree.Literal(value=str(text)) | tree.Reference(table=None, name=tree.Name(text=text)):
+            return re.escape(text)
+        case tree.Binary(left, "||", right):
+            is_known = isinstance(left, tree.Literal | tree.Binary)
+            return _pattern(left, computed) + _pattern(right, ".*" if is_known else computed)
+    return computed
+
+
+# FAIL
+
+
+def _fails_before_any_change(
+    text: str, statement: Statement, schema: Schema, changes: Iterable[Change]
+) -> bool:
+    """Return whether the statement writes one row, and the error comes before that and any other write."""
+    node, table = statement.tree, written_table(statement, schema)
+    if table is None or not isinstance(node, tree.Write):
+        return False
+    own = set(changes_of(node))
+    for change in changes:
+        for trigger in fired_by(schema, change):
+            is_first = change in own and not trigger.fires_after
+            if trigger.writes if is_first else raised_resolutions(text, [trigger.definition]):
+                return False
+        other = None if change in own else schema.tables.get(change.table)
+        if other is not None and _declared_resolutions(text, other):
+            return False
+    if isinstance(node, tree.Insert):
+        return node.query is None and len(node.rows) <= 1
+    return is_found_by_key(node, schema, needs_constants=True)
+
+
+# Constraints
+
+
+def names_primary_key(text: str, schema: Schema) -> bool:
+    """Return whether this is the error of a PRIMARY KEY. It has a code of its own, but the text of UNIQUE."""
+    kind, _, subject = fold(text).partition(" constraint failed: ")
+    name = subject.partition(".")[0]
+    table = schema.tables.get(name)
+    if kind != "unique" or table is None:
+        return False
+    key = {f"{name}.{fold(each.name)}" for each in table.columns if each.primary_key}
+    return key == set(subject.split(", "))
+
+
+def _declared_resolutions(text: str, table: Table) -> list[str]:
+    """Return the ON CONFLICT of each constraint of the table that fails with this text; "" if it has none.
+
+    Foreign keys and types are not among them: these always abort.
+    """
+    kind, _, subject = text.partition(" constraint failed: ")
+    if kind == "CHECK":
+        return [""] if table.checks else []
+    if table.kind == "virtual" and (kind == "rtree" or text == "constraint failed"):
+        return [""]
+    if any(subject == f"index '{index.name}'" for index in table.indexes):
+        return [""]
+    if not subject.startswith(f"{table.name}."):
+        return []
+    return [
+        declared
+        for own_kind, columns, declared in _constraints(table)
+        if declared
+        and own_kind == kind
+        and fold(subject) == ", ".join(f"{fold(table.name)}.{each}" for each in columns)
+    ] or [""]
+
+
+def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
+    """Yield the kind, the folded columns and the resolution of the constraints that can have one."""
+    columns = table.definition.walk(tree.ColumnDefinition)
+    on_column = {each: [column.name.folded] for column in columns for each in column.constraints}
+    for each in table.definition.walk(tree.Constraint):
+        if isinstance(each, tree.NotNull):
+            yield "NOT NULL", on_column[each], each.resolution
+        elif isinstance(each, tree.PrimaryKey | tree.Unique):
+            yield "UNIQUE", on_column.get(each) or [*_listed_columns(each)], each.resolution
+
+
+def _listed_columns(key: tree.PrimaryKey | tree.Unique) -> Iterator[str]:
+    for node in key.walk(tree.Expression):
+        match node:
+            case tree.Reference(name=tree.Name(text=name)) | tree.Literal(value=str(name)):
+                yield fold(name)

@@ -1,0 +1,161 @@
+"""Find what would act otherwise if the server had the settings of a connection."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence, Set
+from dataclasses import replace
+from operator import call
+
+from pyrqlite._plan.binding.cascades import (
+    Change,
+    changes_of,
+    consequences,
+    fired_by,
+    may_replace,
+    own_changes,
+    writes_of,
+)
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.used_tables import relations_in, views_in
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.like_to_glob import depends_on_case
+from pyrqlite._sql.schema import Schema, Table, Trigger
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.errors import NotSupportedError
+
+RECURSION = "recursive_triggers"
+
+
+def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
+    """Return whether a setting that the server lacks may change what the schema's objects do for a statement."""
+    return "case_sensitive_like" in settings and (
+        statement.kind in (StatementKind.READ, StatementKind.WRITE)
+        or ddl_may_run_like(statement.tree)
+    )
+
+
+def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
+    """Raise NotSupportedError if such a setting would change what a trigger, view or constraint does."""
+    if schema is None or not depends_on_settings(statement, settings):
+        return
+    if RECURSION in settings:
+        schema = with_recursion(schema) or schema
+    find: Callable[..., str | None] = schema.keep if statement.recurs else call
+    if name := find(definition_with_like, statement, schema):
+        raise NotSupportedError(
+            f"the server has no case_sensitive_like, so the LIKE in {name} would ignore case: use GLOB there, or "
+            "PRAGMA case_sensitive_like = OFF"
+        )
+
+
+def with_recursion(schema: Schema | None) -> Schema | None:
+    """Return the schema by which to plan writes that run with recursive triggers."""
+    if schema is None or schema.has_recursion:
+        return schema
+    kept: Schema = schema.keep(replace, schema, has_recursion=True)
+    return kept
+
+
+def may_recurse(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether a statement may fire a trigger more often with `recursive_triggers`.
+
+    That is one which fires itself, also through others, or one for the rows that REPLACE deletes.
+    """
+    if statement.kind is not StatementKind.WRITE:
+        return False
+    if schema is None or not schema.triggers:
+        return schema is None
+    find: Callable[..., bool] = schema.keep if statement.recurs else call
+    return find(_may_recurse, statement, schema)
+
+
+def mixed_recursion() -> NotSupportedError:
+    """Return the error for a transaction with one write that needs recursive triggers on, and one off."""
+    return NotSupportedError(
+        "triggers are recursive for all writes of a transaction or script, or for none: commit before you "
+        "change PRAGMA recursive_triggers"
+    )
+
+
+def _may_recurse(statement: Statement, schema: Schema) -> bool:
+    return any(
+        (may_replace(schema, change) and any(fired_by(schema, Change(change.table, "DELETE"))))
+        or any(_fires_itself(schema, trigger) for trigger in fired_by(schema, change))
+        for change in _all_changes(statement, schema)
+    )
+
+
+def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
+    if isinstance(trigger.definition, tree.Unknown):
+        return fold(trigger.table) in trigger.writes
+    own = (change for write in writes_of(trigger) for change in changes_of(write))
+    return any(trigger in fired_by(schema, each) for each in consequences(schema, own))
+
+
+def definition_with_like(statement: Statement, schema: Schema) -> str | None:
+    """Return a definition with a LIKE that the statement may run, and for which case matters."""
+    used = [*_run_by_writes(statement, schema)]
+    if ddl_may_run_like(statement.tree):
+        used.append(("this statement", statement.tree))
+    views = views_in([statement.tree, *(node for _, node in used)], schema)
+    used += [(view.name, view.definition) for view in views]
+    code = [statement.tree, *(node for _, node in used)]
+    read = sorted(set[str]().union(*map(relations_in, code)))
+    for table in filter(None, map(schema.tables.get, read)):
+        if _may_read_generated(code, table):
+            computed = table.definition.walk(tree.Generated)
+            used += [(table.name, each) for each in computed if not each.is_stored]
+    return next((name for name, node in used if depends_on_case(node)), None)
+
+
+def _may_read_generated(code: Sequence[tree.Node], table: Table) -> bool:
+    generated = {fold(each.name) for each in table.columns if each.generated}
+    return bool(generated) and any(
+        _reads_unnamed_columns(node) or not generated.isdisjoint(names_in(node)) for node in code
+    )
+
+
+def _reads_unnamed_columns(node: tree.Node) -> bool:
+    return (
+        node.has(tree.Star)
+        or any("NATURAL" in each.join for each in node.walk(tree.Source))
+        or any(isinstance(each.among, tree.Table) for each in node.walk(tree.In))
+    )
+
+
+def may_read_view(node: tree.Node, schema: Schema) -> bool:
+    """Return whether some SQL names a view, or something that the schema does not know."""
+    own = {each.name.folded for each in node.walk(tree.CommonTable)}
+    own |= {each.name.name.folded for each in node.walk(tree.Table) if each.arguments}
+    others = relations_in(node).difference(own, schema.tables)
+    return any(not name.startswith("sqlite_") for name in others)
+
+
+def ddl_may_run_like(node: tree.Node) -> bool:
+    """Return whether it is DDL in which a LIKE may decide something about the rows that are there."""
+    if isinstance(node, tree.CreateIndex):
+        return node.is_unique and depends_on_case(node)
+    if isinstance(node, tree.AlterTable):
+        return depends_on_case(node)
+    return isinstance(node, tree.CreateTableAs)
+
+
+def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.Node]]:
+    for change in _all_changes(statement, schema):
+        yield from ((each.name, each.definition) for each in fired_by(schema, change))
+        table = schema.tables.get(change.table)
+        if table is not None and change.event != "DELETE":
+            yield table.name, table.definition
+            for index in table.indexes:
+                if not index.unique or (node := index.definition) is None:
+                    continue
+                if change.may_set(names_in(node)) or _may_read_generated([node], table):
+                    yield index.name, node
+
+
+def _all_changes(statement: Statement, schema: Schema) -> list[Change]:
+    changes = own_changes(statement, schema) if statement.kind is StatementKind.WRITE else []
+    if isinstance(statement.tree, tree.Unknown):  # it may be a REPLACE
+        changes = [each._replace(resolution="REPLACE") for each in changes]
+    return consequences(schema, changes)

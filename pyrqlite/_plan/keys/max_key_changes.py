@@ -1,0 +1,91 @@
+"""What a write does to the largest keys of tables. The keys of later rows have to follow them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.statement_shape import resolution
+from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._plan.conflicts.regions import EVERYTHING
+from pyrqlite._plan.keys.key_injection import SEQUENCES, has_plain_rows, inserted_columns
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table, written_table
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.types import Value
+
+
+class KeyChanges(NamedTuple):
+    """What a write does to keys. Names of tables are folded."""
+
+    unknown: frozenset[str] = frozenset()  # the tables that may get any key; or EVERYTHING
+    reduced: frozenset[str] = frozenset()  # the tables that may lose rows, or skip new ones
+    table: str | None = None  # the one that it inserts into
+    largest: int = 0  # of the keys that it gives to that table
+
+
+NO_CHANGES = KeyChanges()
+ANY_KEYS = KeyChanges(unknown=frozenset({EVERYTHING}))
+
+
+class KeyChangesPlan(NamedTuple):
+    """What is known about the changes before the values are."""
+
+    changes: KeyChanges
+    cells: Sequence[tree.Expression] = ()  # the key of each new row, if the text has them
+
+    def bind(self, rows: Sequence[Sequence[Value]], given: range | None) -> KeyChanges:
+        """Return the changes for these rows of values, and the keys that the driver has `given`."""
+        changes = self.changes
+        if changes.table is None:
+            return changes
+        if given:
+            return changes._replace(largest=given[-1])
+        keys = [_value_of(cell, values) for cell in self.cells for values in rows]
+        integers = [key for key in keys if isinstance(key, int)]
+        if keys and len(integers) == len(keys):
+            return changes._replace(largest=max(integers))
+        return KeyChanges(changes.unknown | {changes.table}, changes.reduced)
+
+
+def plan_key_changes(statement: Statement, schema: Schema | None) -> KeyChangesPlan:
+    """Return what a statement does to keys, with its triggers and foreign keys."""
+    if statement.kind is not StatementKind.WRITE:
+        return KeyChangesPlan(NO_CHANGES)
+    node = statement.tree
+    found = None if schema is None else footprint(statement, schema)
+    if found is None or SEQUENCES in found.written or isinstance(node, tree.Unknown):
+        return KeyChangesPlan(ANY_KEYS)
+    table = written_table(statement, schema)
+    # SQLite does not report the rows that a conflict replaces or skips.
+    is_plain = found.is_direct and not (
+        resolution(statement) or table is None or table.resolves_conflicts
+    )
+    reduced = found.deleted if is_plain else found.written
+    if not isinstance(node, tree.Insert) or table is None:
+        has_changes = found.rekeyed or reduced
+        return KeyChangesPlan(KeyChanges(found.rekeyed, reduced) if has_changes else NO_CHANGES)
+    if table.rowid_column is None and not (found.rekeyed or reduced or node.upserts):
+        return KeyChangesPlan(NO_CHANGES)  # the driver gives no keys to such a table
+    changes = KeyChanges(
+        found.rekeyed, found.written if node.upserts else reduced, fold(table.name)
+    )
+    return KeyChangesPlan(changes, _key_cells(node, table))
+
+
+def _key_cells(insert: tree.Insert, table: Table) -> list[tree.Expression]:
+    key, columns = table.rowid_column, inserted_columns(insert, table)
+    if key is None or fold(key.name) not in columns or not has_plain_rows(insert, table, columns):
+        return []
+    place = columns.index(fold(key.name))
+    return [row.items[place] for row in insert.rows]
+
+
+def _value_of(cell: tree.Expression, values: Sequence[Value]) -> object:
+    match cell:
+        case tree.Parameter(number):
+            return values[number - 1]
+        case tree.Literal(value):
+            return value
+    return None

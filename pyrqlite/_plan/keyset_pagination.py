@@ -1,0 +1,318 @@
+"""Keyset pagination: read a query in pages, each of which begins after the last key of the one before.
+
+    SELECT name FROM star WHERE mass > ?
+    SELECT star.id, name FROM star WHERE (star.id) > (?2) AND (mass > ?1) ORDER BY star.id LIMIT ?3 OFFSET ?4
+
+Each row of the result has to come from a row of its own in the first table. The text and the schema tell that.
+The server tells whether pages keep the order of the query, and take no more work.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_alike, own_entries
+from pyrqlite._protocol.messages import Item, Result, first_error, item
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.parameters import apply_templates, bind_stored
+from pyrqlite._sql.schema import Column, Schema, Table
+from pyrqlite._sql.statement import Query, Statement, parse
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import sources_of
+from pyrqlite.types import Value
+
+ALL = -1  # as a LIMIT
+_JOINS = frozenset({"INNER", "LEFT", "OUTER", "JOIN"})
+# A line of EXPLAIN QUERY PLAN that prepares nothing, such as a sort, which each page would have to repeat.
+_LOOP = re.compile(
+    r"(?:SCAN|SEARCH) (?P<table>\S+)"
+    r"(?: USING (?:(?:COVERING )?INDEX (?P<index>\S+)|(?:INTEGER )?PRIMARY KEY))?"
+    r"(?: \((?P<range>.*)\))?(?: LEFT-JOIN)?"
+)
+
+
+class Page(NamedTuple):
+    """A query for some of the rows."""
+
+    statement: Statement
+    values: Sequence[Value]
+
+    def bind(self) -> Query:
+        """Return it as it is sent. No adapter changes its values."""
+        statement, bound = self.statement, bind_stored(self.values)
+        text = apply_templates(statement.text, statement.placeholders, bound.templates)
+        return Query(statement, statement.variant(text), bound.values)
+
+
+@dataclass(frozen=True)
+class Pages:
+    """The pages of one query with its values."""
+
+    whole: Page
+    head: str  # SELECT and FROM
+    condition: str
+    later_condition: str  # of the pages after the first
+    key: Sequence[str]  # as SQL
+    places: Sequence[int]  # of the key in a row of a page
+    hidden: int  # so many columns at the start of a row were added for the key
+    is_descending: bool
+    limit: int
+    offset: int
+    definitions: Sequence[str]  # of the tables and indexes that this plan rests on
+
+    def after(self, key: Sequence[Value], size: int) -> Page:
+        """Return the page of `size` rows after a key; after an empty key, the first page."""
+        return self._page(key, self.is_descending, size, 0 if key else self.offset)
+
+    def last_row(self) -> Page:
+        """Return the query for the row with the last key."""
+        return self._page((), not self.is_descending, 1, 0)
+
+    def _page(self, key: Sequence[Value], is_descending: bool, size: int, offset: int) -> Page:
+        values = [*self.whole.values, *key, size, offset]
+        *marks, limit, skip = (f"?{n + 1}" for n in range(len(self.whole.values), len(values)))
+        condition = self.condition
+        if key:
+            operator = "<" if is_descending else ">"
+            condition = (
+                f"({','.join(self.key)}) {operator} ({','.join(marks)}) AND {self.later_condition}"
+            )
+        order = ",".join(f"{each} DESC" if is_descending else each for each in self.key)
+        text = f"{self.head} WHERE {condition} ORDER BY {order} LIMIT {limit} OFFSET {skip}"
+        return Page(parse(text), values)
+
+    def key_of(self, row: Sequence[Value]) -> tuple[Value, ...]:
+        """Return the key in a row of a page."""
+        return tuple(row[place] for place in self.places)
+
+    def schema_check(self) -> Item:
+        """Return a query that gives 1 if the definitions are still the same."""
+        marks, count = ",".join("?" * len(self.definitions)), len(self.definitions)
+        text = f"SELECT count(*) = {count} FROM main.sqlite_schema WHERE sql IN ({marks})"
+        return item(text, self.definitions)
+
+    def checks(self) -> list[Item]:
+        """Return the statements whose results `is_confirmed` takes."""
+        queries = (self.whole.bind(), self.after([0] * len(self.key), 1000).bind())
+        items = [item(f"EXPLAIN QUERY PLAN {each.statement.text}", each.values) for each in queries]
+        items.insert(0, self.schema_check())
+        # An extension may have aggregate functions too.
+        if names := sorted({call.function for call in self.whole.statement.tree.walk(tree.Call)}):
+            marks = ",".join("?" * len(names))
+            text = (
+                f"SELECT 1 FROM pragma_function_list WHERE type <> 's' AND lower(name) IN ({marks})"
+            )
+            items.append(item(text, names))
+        return items
+
+    def is_confirmed(self, results: Sequence[Result]) -> bool:
+        """Return whether a page seeks to its key, and then runs the same loops as the query."""
+        if first_error(results) is not None:
+            return False
+        schema, whole, page, *aggregates = (result.values for result in results)
+        loops = [found for row in whole + page if (found := _LOOP.fullmatch(row[-1]))]
+        if not (schema[0][0] and page) or any(aggregates) or len(loops) < len(whole + page):
+            return False
+        ours, theirs = loops[len(whole)], loops[0]
+        marks = "?" if len(self.key) == 1 else f"({','.join('?' * len(self.key))})"
+        seeks = f"{'<' if self.is_descending else '>'}{marks}" in (ours["range"] or "")
+        return seeks and ours.group("table", "index") == theirs.group("table", "index")
+
+
+class _Source(NamedTuple):
+    """A table of FROM."""
+
+    alias: str  # folded
+    table: Table
+    fixed: set[Column]  # each has to equal a constant, or a column of an earlier table
+
+    def column(self, value: tree.Node | None) -> Column | None:
+        """Return the column of this table that an expression is. If its name is ambiguous, the query fails."""
+        if not isinstance(value, tree.Reference):
+            return None
+        is_own = value.table is None or value.table.folded == self.alias
+        return self.table.column(value.name.text) if is_own else None
+
+
+def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) -> Pages | None:
+    """Return the pages of a query; None if no key allows them."""
+    # With numbers, placeholders can be added and left out.
+    numbers = [
+        Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all
+    ]
+    statement = statement.variant(splice(statement.text, numbers))
+    query = statement.tree
+    if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
+        return None
+    if not _is_row_by_row(query, select) or not (sources := _sources(query, select.from_, schema)):
+        return None
+    first = sources[0]
+    limit = _integer(query.limit.count, values) if query.limit else ALL
+    offset = _integer(query.limit.offset, values) if query.limit and query.limit.offset else 0
+    key = _key(query, select, first)
+    if not key or limit is None or offset is None:
+        return None
+    names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
+    shown = [first.column(entry.value) for entry in _leading_entries(select)]
+    added = [] if all(column in shown for column in key) else names
+    entries = statement.text[select.columns[0].start : select.from_.stop]
+    tables = [source.table for source in sources]
+    unique = [index.sql for table in tables for index in table.indexes if index.unique]
+    is_descending = any(term.direction == "DESC" for term in query.order)
+    later = [
+        f"({_without_start(statement, part, first, key[0], is_descending)})"
+        for part in tree.conjuncts(select.where)
+    ]
+    return Pages(
+        Page(statement, values),
+        head=f"SELECT {', '.join([*added, entries])}",
+        condition=statement.text_of(select.where) if select.where else "1",
+        later_condition=" AND ".join(later) or "1",
+        key=names,
+        places=range(len(key)) if added else [shown.index(column) for column in key],
+        hidden=len(added),
+        is_descending=is_descending,
+        limit=max(limit, ALL),
+        offset=offset,
+        definitions=sorted({*(table.sql for table in tables), *unique} - {""}),
+    )
+
+
+def _without_start(
+    statement: Statement, part: tree.Expression, source: _Source, key: Column, is_descending: bool
+) -> str:
+    """Return a part of a condition without the bound at which the first page starts.
+
+    Later keys are beyond it anyway. SQLite might seek to it for each page, and scan all earlier rows again.
+    """
+
+    def is_bound(column: tree.Expression, value: tree.Expression) -> bool:
+        # A cast or a collation may compare in another order than the key has.
+        is_plain = not any(map(value.has, (tree.Reference, tree.Cast, tree.Collate)))
+        return is_plain and source.column(column) == key
+
+    match part:
+        case tree.Binary(left, "<" | "<=" | ">" | ">=" as operator, right):
+            is_forward = ("<" in operator) == is_descending
+            if is_bound(left, right) if is_forward else is_bound(right, left):
+                return "1"
+        case tree.Between(column, False, low, high):
+            start, operator, end = (high, ">=", low) if is_descending else (low, "<=", high)
+            if is_bound(column, start):
+                return f"{statement.text_of(column)} {operator} ({statement.text_of(end)})"
+    return statement.text_of(part)
+
+
+def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
+    """Return whether each row of the result follows from one row of FROM, unless a function is an aggregate."""
+    if select.is_distinct or select.group or select.having or select.windows or sources_of(query):
+        return False
+    # The name of such a column would show the number of its placeholder.
+    if any(each.has(tree.Parameter) and not each.alias for each in select.walk(tree.ResultColumn)):
+        return False
+    return not (
+        query.has(tree.Subquery) or any(each.has(tree.Table) for each in query.walk(tree.In))
+    )
+
+
+def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Source]:
+    """Return the tables of FROM if each join finds at most one row; else none."""
+    if not all(_JOINS.issuperset(each.join) for each in from_.sources):
+        return []
+    entries, found = own_entries(query, schema), list[_Source]()
+    for place, entry in enumerate(entries):
+        if (table := entry.table) is None or table.kind != "table":
+            return []
+        fixed = _fixed_columns(entry, table, entries[:place])
+        if found and not any(map(fixed.issuperset, _unique_keys(table))):
+            return []
+        found.append(_Source(entry.alias, table, fixed))
+    return found
+
+
+def _fixed_columns(entry: ScopeEntry, table: Table, earlier: Sequence[ScopeEntry]) -> set[Column]:
+    return {
+        term.column
+        for term in entry.terms
+        if term.is_constant
+        or (
+            (other := term.partner) is not None
+            and other.entry in earlier
+            and compare_alike(table, term.column, other.table, other.column)
+        )
+    }
+
+
+def _unique_keys(table: Table) -> Iterator[list[Column]]:
+    """Yield the keys that are unique by the collations of their columns."""
+    if table.rowid_column is not None:
+        yield [table.rowid_column]
+    for index in table.indexes:
+        columns = [column for name in index.columns if name and (column := table.column(name))]
+        collations = [*map(str.upper, index.collations)]
+        if index.unique and not index.partial and [*map(table.collation, columns)] == collations:
+            yield columns
+
+
+def _key(query: tree.Query, select: tree.Select, source: _Source) -> list[Column]:
+    """Return the columns that order the rows and tell them apart; none if there are no such columns."""
+    table, fixed = source.table, source.fixed
+    keys = [[each for each in key if each not in fixed] for key in _unique_keys(table)]
+    directions = {term.direction or "ASC" for term in query.order}
+    if not all(keys) or len(directions) > 1 or any(term.nulls for term in query.order):
+        return []
+    order: Sequence[Column | None]
+    if query.order:
+        order = [source.column(_ordered_value(term, select)) for term in query.order]
+    elif table.without_rowid or table.rowid_column or fixed.intersection(table.primary_key[:1]):
+        if any(key.is_descending for key in table.definition.walk(tree.PrimaryKey)):
+            return []  # SQLite gives the rows in the order in which it stores the key
+        order = table.primary_key
+    elif table.indexes and table.rowid_name:  # without an index, VACUUM changes the rowids
+        return [Column(table.rowid_name, "INTEGER", True, None, 0, 0)]
+    else:
+        return []
+    order = [each for each in order if each not in fixed]
+    for key in keys:
+        # No comparison finds NULL. That does no harm if the first page has all of them.
+        has_nulls_first = len(key) == 1 and "DESC" not in directions
+        has_no_nulls = all(each.not_null or each is table.rowid_column for each in key)
+        if order[: len(key)] == key and (has_nulls_first or has_no_nulls):
+            return key
+    return []
+
+
+def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression | None:
+    """Return what a term of ORDER BY means: it may be the number or the alias of a result column."""
+    entries = [*_leading_entries(select)]
+    match term.value:
+        case tree.Literal(int(number)) if 0 < number <= len(entries):
+            return entries[number - 1].value
+        case tree.Reference(table=None, name=name):
+            for entry in select.walk(tree.ResultColumn):
+                if entry.alias and entry.alias.folded == name.folded:
+                    return entry.value if entry in entries else None
+    return term.value
+
+
+def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:
+    """Yield the entries before the first `*`, whose places are known."""
+    for entry in select.columns:
+        if isinstance(entry, tree.Star):
+            return
+        yield entry
+
+
+def _integer(expression: tree.Expression, values: Sequence[Value]) -> int | None:
+    match expression:
+        case tree.Literal(int(number)):
+            return number
+        case tree.Unary("-", tree.Literal(int(number))):
+            return -number
+        case tree.Parameter(number) if isinstance(value := values[number - 1], int):
+            return value
+    return None

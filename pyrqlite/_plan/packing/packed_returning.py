@@ -1,0 +1,245 @@
+"""Packed RETURNING: each row is JSON, exact, which also holds the rowid of an inserted row.
+
+    UPDATE t SET a = 1 RETURNING a, b
+
+is sent as one text of two statements, where e() is an expression of `_plan/binding/result_columns.py`:
+
+    DELETE FROM _pyrqlite_versions WHERE 0 RETURNING 1;
+    UPDATE t SET a = 1 RETURNING json_array(e(a), e(b))
+
+rqlite returns the rows of a write only if its own parser finds a RETURNING, and that parser knows just a part of
+SQLite's syntax. But it reads only the first statement of a text, and the rows are those of the last one. So it
+never sees the user's statement, and can neither overlook nor rewrite it. The first statement changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.column_values import Operand
+from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._plan.binding.where_terms import operands_of, own_entries
+from pyrqlite._plan.conflicts.predicate import layouts_of
+from pyrqlite._plan.effects.change_counters import Counts
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.packing.packed_query import unpack_rows
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.messages import Rows
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import Column, Schema, Table, View, written_table
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.errors import NotSupportedError
+
+PREAMBLE = f"DELETE FROM {VERSIONS} WHERE 0 RETURNING 1;"
+
+
+@dataclass(frozen=True)
+class PackedReturning:
+    """A statement whose RETURNING shows each row as a JSON array, or as several if the row is wide."""
+
+    # The statement before its RETURNING.
+    head: str
+    # ORDER BY and LIMIT, which follow it.
+    tail: str
+    # The SQL of each value. If `with_rowid`, the last one is the rowid.
+    values: tuple[str, ...]
+    # Names and declared types.
+    columns: tuple[tuple[str, str], ...]
+    with_rowid: bool
+
+    def text(self, packing: str) -> str:
+        """Return the statement to send, with a packing of `_plan/binding/result_columns.py`."""
+        return f"{PREAMBLE}{self.head}RETURNING {','.join(self.arrays(packing))}{self.tail}"
+
+    def arrays(self, packing: str) -> Sequence[str]:
+        """Return the SQL of the arrays of a row."""
+        return _arrays(self.values, len(self.columns), packing)
+
+    def rows(self, packed: Sequence[Sequence[str]]) -> tuple[Rows, int | None]:
+        """Return the rows in the server's result, and the rowid of the last one."""
+        parts = (unpack_rows(part, "surrogateescape") for part in zip(*packed, strict=True))
+        rows: Rows = [sum(row, ()) for row in zip(*parts, strict=True)]
+        if not self.with_rowid:
+            return rows, None
+        return [row[:-1] for row in rows], rows[-1][-1] if rows else None
+
+
+@lru_cache(256)
+def _arrays(values: tuple[str, ...], shown: int, packing: str) -> Sequence[str]:
+    packed = [*map(packing.format, values[:shown]), *values[shown:]]
+    return [
+        f"json_array({','.join(packed[start : start + MAX_ARGUMENTS])})"
+        for start in range(0, len(packed), MAX_ARGUMENTS)
+    ]
+
+
+def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturning:
+    """Return how to pack the RETURNING of a write whose syntax is known.
+
+    Raises a DatabaseError for a `*` whose columns are not known.
+    """
+    view = view_returned(statement, schema) if schema else None
+    table = schema.described.get(view) if schema and view else written_table(statement, schema)
+    write = statement.tree
+    assert isinstance(write, tree.Write)
+    assert write.returning is not None
+    cells = [*_cells(statement, write.returning, table)]
+    values = [cell.sql for cell in cells]
+    if table and table.kind == "table" and table.rowid_name and makes_rowid(statement, schema):
+        values.append(_qualify(table, table.rowid_name))
+    return PackedReturning(
+        head=statement.text[: write.returning.start],
+        tail=statement.text[write.returning.stop :],
+        values=tuple(values),
+        columns=tuple((cell.name, cell.declared_type) for cell in cells),
+        with_rowid=len(values) > len(cells),
+    )
+
+
+def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether the RETURNING of an INSERT shows nothing but the INTEGER PRIMARY KEY of its table."""
+    insert, table = statement.tree, written_table(statement, schema)
+    if not isinstance(insert, tree.Insert) or insert.returning is None:
+        return False
+    if table is None or table.kind != "table" or table.rowid_column is None:
+        return False
+    key = _column_cell(table, table.rowid_column).sql
+    return all(
+        isinstance(entry, tree.ResultColumn) and _cell(statement, entry, table).sql == key
+        for entry in insert.returning.columns
+    )
+
+
+class ReturnedRow(NamedTuple):
+    """The table and the key by which a query finds the one row of a RETURNING after its write."""
+
+    table: str  # quoted, as the columns are
+    key: Sequence[tuple[str, Operand | None]]  # None stands for the last rowid
+
+
+def returned_row(statement: Statement, schema: Schema | None, counts: Counts) -> ReturnedRow | None:
+    """Return where the row of a RETURNING is; None unless it shows only stored columns of one row."""
+    write, table = statement.tree, written_table(statement, schema)
+    if schema is None or table is None or counts.has_side_effects:
+        return None
+    if not isinstance(write, tree.Write) or write.returning is None:
+        return None
+    stored = {_qualify(table, column.name) for column in table.columns}
+    if not stored.issuperset(cell.sql for cell in _cells(statement, write.returning, table)):
+        return None
+    name = quote_name(table.name)
+    if counts.is_one_row and counts.may_insert and not counts.is_ambiguous and table.rowid_name:
+        return ReturnedRow(name, [(_qualify(table, table.rowid_name), None)])
+    if not isinstance(write, tree.Update):
+        return None
+    assigned = {column.folded for each in write.assignments for column in each.columns}
+    if any(map(table.is_rowid, assigned)):
+        return None
+    found = operands_of(own_entries(write, schema)[0].terms)
+    known = {each: values[0] for each, values in found.items() if len(values) == 1}
+    with suppress(NeedsServer):
+        for key in layouts_of(schema)[fold(table.name)].keys:
+            if known.keys() - assigned >= {*key}:
+                return ReturnedRow(name, [(_qualify(table, each), known[each]) for each in key])
+    return None
+
+
+def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
+    """Return the view or virtual table that a RETURNING shows. The schema lacks their columns."""
+    write = statement.tree
+    if not isinstance(write, tree.Write) or write.returning is None:
+        return None
+    table = written_table(statement, schema)
+    if table is None:
+        return schema.views.get(write.target.name.folded)
+    return None if table.kind == "table" else table
+
+
+def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether the last rowid that the server reports after this statement is its own."""
+    match statement.tree:
+        case tree.Insert() as insert if not (insert.upserts and insert.has_update):
+            name = insert.target.name.folded
+        case tree.Unknown(into=str(into), keywords=words) if "UPDATE" not in words:
+            name = into
+        case _:
+            return False
+    table = _inserted_table(statement, schema)
+    if table is None:
+        return statement.kind is StatementKind.WRITE and (
+            schema is None or name not in schema.views
+        )
+    return not table.without_rowid
+
+
+def makes_key(statement: Statement, schema: Schema | None) -> bool:
+    """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. Others may change with VACUUM."""
+    table = _inserted_table(statement, schema)
+    return table is not None and table.rowid_column is not None
+
+
+def _inserted_table(statement: Statement, schema: Schema | None) -> Table | None:
+    match statement.tree:
+        case tree.Insert():
+            return written_table(statement, schema)
+        case tree.Unknown(into=str(name)) if schema and statement.kind is StatementKind.WRITE:
+            return schema.tables.get(name)
+    return None
+
+
+class _Cell(NamedTuple):
+    """A column of a RETURNING."""
+
+    name: str
+    declared_type: str  # in lower case; empty for an expression
+    sql: str  # its value, in a form that can be repeated
+
+
+def _cells(statement: Statement, clause: tree.Returning, table: Table | None) -> Iterator[_Cell]:
+    """Yield the columns of a RETURNING. `table` is None if its columns are not known."""
+    for entry in clause.columns:
+        if isinstance(entry, tree.ResultColumn):
+            cell = _cell(statement, entry, table)
+            yield cell._replace(name=entry.alias.text) if entry.alias else cell
+        elif entry.table is not None:
+            raise statement_error('RETURNING may not use "TABLE.*" wildcards')
+        elif table is None:
+            raise NotSupportedError(
+                "the driver cannot read the columns of this table, and needs them for exact values: "
+                "nothing was sent; name the columns after RETURNING"
+            )
+        else:
+            yield from (_column_cell(table, each) for each in table.columns if each.hidden != 1)
+
+
+def _cell(statement: Statement, entry: tree.ResultColumn, table: Table | None) -> _Cell:
+    # Its packing evaluates it twice, with the same value: clocks and random numbers are frozen.
+    # CASE serves as parentheses, in which a column named `with` would begin a query.
+    sql = f"CASE WHEN 1 THEN {statement.numbered(entry.value.start, entry.value.stop)} END"
+    value = tree.unwrap(entry.value)
+    if isinstance(value, tree.Reference) and value.schema is None:
+        name = value.name.text
+        if table is None:
+            return _Cell(name, "", sql)
+        if value.table is None or value.table.folded == fold(table.name):
+            is_rowid = table.is_rowid(name)
+            if column := table.rowid_column if is_rowid else table.column(name):
+                return _column_cell(table, column)
+            if is_rowid:
+                return _Cell("rowid", "integer", sql)
+    return _Cell(entry.label, "", sql)
+
+
+def _column_cell(table: Table, column: Column) -> _Cell:
+    return _Cell(column.name, column.declared_type.lower(), _qualify(table, column.name))
+
+
+def _qualify(table: Table, column: str) -> str:
+    # If the column is gone, this is an error; its name alone in quotes would be a text.
+    return f"{quote_name(table.name)}.{quote_name(column)}"

@@ -1,0 +1,101 @@
+"""Find the columns that have their final values only after the commit, and keep programs from relying on them.
+
+The commit runs all triggers again. If one stores a clock or a random number, the value that the transaction had
+until then is *provisional*. The driver knows such values by their columns, not by their rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pyrqlite._plan.binding.cascades import writes_of
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.used_tables import reach, read_columns, views_in
+from pyrqlite._plan.determinism.defaults import omitted_defaults
+from pyrqlite._plan.plan import Plan
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.volatile_functions import Source, sources_of
+from pyrqlite.errors import NotSupportedError, ProvisionalValueWarning, warn
+
+# A table and its column, both folded.
+ColumnName = tuple[str, str]
+
+
+def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset[ColumnName]:
+    """Return the columns with provisional values after a write: the `earlier` ones, and those of its triggers."""
+    write, schema = plan.statement, plan.schema
+    if schema is None or not isinstance(write.tree, tree.Write):
+        return earlier
+    found: frozenset[ColumnName] = schema.keep(_after_triggers, write, schema, earlier)
+    return found
+
+
+def _after_triggers(
+    write: Statement, schema: Schema, earlier: frozenset[ColumnName]
+) -> frozenset[ColumnName]:
+    names, found = {column for _, column in earlier}, {*earlier}
+    for step in (step for each in reach(write, schema).triggers for step in writes_of(each)):
+        if (table := schema.table(step.target.name.folded)) is None:
+            continue
+        # A query may give such a value any name.
+        sources: list[tree.Node] = [*step.walk(tree.Query)]
+        sources += [view.definition for view in views_in(sources, schema)]
+        copies = any(names & names_in(each) for each in sources)
+        for column, value in _values(step, table):
+            is_hidden = (
+                value is None or isinstance(value, tree.ResultColumn) or value.has(tree.Query)
+            )
+            if (is_hidden and copies) or (
+                value is None
+                or sources_of(value) & (Source.CLOCK | Source.RANDOM)
+                or names & names_in(value)
+            ):
+                found.add((fold(table.name), column))
+    # One trigger may copy what another has stored.
+    return earlier if found == earlier else _after_triggers(write, schema, frozenset(found))
+
+
+def check_use(plan: Plan, provisional: frozenset[ColumnName]) -> None:
+    """Warn if a statement shows a provisional column. Raise NotSupportedError for any other use."""
+    node = plan.statement.tree
+    if not (provisional and plan.schema):
+        return
+    read = plan.schema.keep(read_columns, plan.statement, plan.schema)
+    if read is None or isinstance(node, tree.AlterTable):
+        read = {each for each in provisional if each[0] in names_in(node)}
+    clauses = (each for each in node.children() if not isinstance(each, tree.Returning))
+    computed_from = {name.name.folded for each in clauses for name in each.walk(tree.Reference)}
+    for table, column in sorted(provisional & read):
+        message = (
+            f"{table}.{column} may hold a time or a random number from a trigger of this transaction, and the "
+            "commit stores another one: use it only after the commit, or set it in the write itself and not in a "
+            "trigger"
+        )
+        is_only_returned = isinstance(node, tree.Write) and not (
+            column in computed_from or node.has(tree.Table)
+        )
+        if not (isinstance(node, tree.Query) or is_only_returned):
+            raise NotSupportedError(message)
+        warn(message, ProvisionalValueWarning)
+
+
+def _values(step: tree.Write, table: Table) -> Iterator[tuple[str, tree.Node | None]]:
+    """Yield the columns that a write sets, each with its expression; with None if a star hides that."""
+    for assignment in step.walk(tree.Assignment):
+        yield from ((name.folded, assignment.value) for name in assignment.columns)
+    for column in table.definition.walk(tree.ColumnDefinition):
+        yield from ((column.name.folded, each) for each in column.walk(tree.Generated))
+    if not isinstance(step, tree.Insert):
+        return
+    yield from ((fold(each.name), each.default) for each in omitted_defaults(step, table))
+    names = step.columns.folded if step.columns else [fold(each.name) for each in table.insertable]
+    for core in step.source.cores if isinstance(step.source, tree.Query) else ():
+        if isinstance(core, tree.Values):
+            yield from (pair for row in core.rows for pair in zip(names, row.items, strict=False))
+        elif any(isinstance(each, tree.Star) for each in core.columns):
+            yield from dict.fromkeys(names).items()
+        else:
+            yield from zip(names, core.columns, strict=False)

@@ -1,0 +1,162 @@
+"""What SQLite before 3.53 does in another way than the client's.
+
+Above all, it writes a REAL as a text with 15 digits and not 17. To store, add and compare REALs is alike, so only
+a statement in which one may become a text needs the server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pyrqlite._plan.binding.used_tables import reach
+from pyrqlite._plan.conflicts.predicate import Row
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.supported_sql import compared
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, words
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
+
+_TAKE_TEXTS = words(
+    """
+    concat format glob group_concat hex instr length like lower ltrim octet_length printf quote replace rtrim
+    string_agg substr substring trim unhex unicode upper
+    json json_array json_group_array json_insert json_object json_patch json_quote json_replace json_set
+    """
+)
+_GIVE_NO_REAL = _TAKE_TEXTS | words(
+    "char count current_date current_time current_timestamp date datetime json_remove strftime time typeof"
+)
+_MOST_ARGUMENTS = 127
+_REASON = "the server's SQLite writes a REAL as another text"
+
+
+def check_for_old_server(
+    statement: Statement, schema: Schema, names: frozenset[str], rows: Sequence[Row]
+) -> None:
+    """Raise NeedsServer if a statement, which uses these tables and views, may differ for these values."""
+    numbers = schema.keep(_Conversions, statement, schema, names).parameters
+    if any(type(row[number - 1]) is float for number in numbers for row in rows):
+        raise NeedsServer(_REASON)
+
+
+class _Conversions:
+    """Finds the parameters that may become texts. Raises NeedsServer if any other REAL may.
+
+    A name stands for all columns that have it, in any table of the statement.
+    """
+
+    def __init__(self, statement: Statement, schema: Schema, names: frozenset[str]) -> None:
+        self.parameters: set[int] = set()
+        self._schema = schema
+        tables = [table for table in map(schema.table, names) if table and table.kind == "table"]
+        roots = [statement.tree, *reach(statement, schema).definitions]
+        for table in tables:
+            roots += [table.definition, *filter(None, (each.definition for each in table.indexes))]
+        nodes = [each for root in roots for each in root.walk(tree.Node)]
+        self._texts, rowids, others = set[str](), set[str](), set[str]()
+        for table in tables:
+            for column in table.columns:
+                kind = rowids if column is table.rowid_column else others
+                (self._texts if column.affinity == "TEXT" else kind).add(fold(column.name))
+        self._never_real = (self._texts | rowids).difference(others, *map(_new_names, nodes))
+        for each in nodes:
+            if _is_newer(each):
+                raise NeedsServer("the server's SQLite is too old to do the same")
+            for value in self._made_texts(each):
+                self._check(value)
+
+    def _made_texts(self, node: tree.Node) -> Iterator[tree.Node]:
+        """Yield the expressions that a node may turn into texts."""
+        match node:
+            case tree.Binary(operator="||") | tree.Like():
+                yield from node.children()
+            case tree.Call(function, arguments=arguments) if function in _TAKE_TEXTS:
+                yield from arguments
+            case tree.Cast(operand, tree.TypeName(name)):
+                if any(part in fold(name) for part in ("char", "clob", "text", "blob")):
+                    yield operand
+            case tree.Assignment(columns, value):
+                if any(each.folded in self._texts for each in columns):
+                    yield value
+            case tree.ColumnDefinition(column, _, clauses) if column.folded in self._texts:
+                yield from (
+                    c.value for c in clauses if isinstance(c, tree.Default | tree.Generated)
+                )
+            case tree.Insert():
+                yield from self._inserted_texts(node)
+            case _:
+                operands = [*map(tree.unwrap, compared(node))]
+                references = [each for each in operands if isinstance(each, tree.Reference)]
+                if any(each.name.folded in self._texts for each in references):
+                    yield from (each for each in operands if each not in references)
+
+    def _inserted_texts(self, insert: tree.Insert) -> Iterator[tree.Node]:
+        table = self._schema.table(insert.target.name.folded)
+        if table is None:
+            return
+        columns = map(table.column, insert.columns.folded) if insert.columns else table.insertable
+        for place, column in enumerate(columns):
+            if column is not None and column.affinity == "TEXT":
+                yield from (each for row in insert.rows for each in row.items[place : place + 1])
+                if insert.query:
+                    yield insert.query
+
+    def _check(self, value: tree.Node) -> None:
+        waiting = [value]
+        while waiting:
+            match node := waiting.pop():
+                case tree.Parameter(number):
+                    self.parameters.add(number)
+                case tree.Parentheses(items) | tree.Call(
+                    "coalesce" | "ifnull" | "nullif", _, items
+                ):
+                    waiting += items
+                case tree.Case(_, branches, otherwise):
+                    waiting += filter(None, [otherwise, *(each.result for each in branches)])
+                case tree.Subquery(inner) | tree.Collate(inner) | tree.ResultColumn(inner):
+                    waiting.append(inner)
+                case tree.Query(select=tree.Select(columns=columns)):
+                    waiting += columns
+                case _ if self._may_be_real(node):
+                    raise NeedsServer(_REASON)
+
+    def _may_be_real(self, node: tree.Node) -> bool:
+        match node:
+            case tree.Literal(value) | tree.Unary(_, tree.Literal(int(value))):
+                return isinstance(value, float)
+            case tree.Reference(name=name):
+                return name.folded not in self._never_real
+            case tree.Call(function):
+                return function not in _GIVE_NO_REAL
+            case tree.Binary(operator=operator):
+                return operator in ("+", "-", "*", "/", "%", "->>")
+            case tree.Cast(type=tree.TypeName(declared)):
+                return not any(part in fold(declared) for part in ("int", "char", "text", "blob"))
+        return True
+
+
+def _new_names(node: tree.Node) -> Sequence[str]:
+    """Return the names that a node gives to other things than columns of that name."""
+    match node:
+        case tree.ResultColumn(value, tree.Name(folded=alias)):
+            is_same = isinstance(value, tree.Reference) and value.name.folded == alias
+            return () if is_same else [alias]
+        case tree.CommonTable(columns=names) | tree.CreateView(columns=names) if names:
+            return names.folded
+        case tree.Table(arguments=tree.Parentheses()):  # json_each
+            return "value", "atom"
+    return ()
+
+
+def _is_newer(node: tree.Node) -> bool:
+    match node:
+        case tree.Call("concat_ws" | "json_group_object"):  # for an empty text, and for NULL
+            return True
+        case tree.Call(function, arguments=arguments):
+            return len(arguments) != 3 if function == "iif" else len(arguments) > _MOST_ARGUMENTS
+        case tree.Binary(_, "->" | "->>", tree.Unary("-")):
+            return True
+        case tree.Literal(float(number)):  # it may be read as its neighbor
+            return number != 0 and not 1e-18 < number < 1e18
+    return False

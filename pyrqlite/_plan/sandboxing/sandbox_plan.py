@@ -1,0 +1,310 @@
+"""How a statement runs in the sandbox, and what its result tells the program about the rows there."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from operator import itemgetter
+from typing import NamedTuple
+
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.binding.cascades import writes_of
+from pyrqlite._plan.binding.column_values import (
+    Cells,
+    assigned_cells,
+    column_of,
+    has_subquery,
+    inserted_rows,
+    names_in,
+)
+from pyrqlite._plan.binding.used_tables import Footprint, footprint, reach
+from pyrqlite._plan.conflicts.predicate import Layout, Picker, Row, layouts_of, picker
+from pyrqlite._plan.conflicts.regions import EVERYTHING
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.keys.key_injection import inserted_columns
+from pyrqlite._plan.sandboxing.scans import Scan, Scans
+from pyrqlite._plan.sandboxing.supported_sql import check_alike, check_parent_keys, check_upsert
+from pyrqlite._plan.sandboxing.supported_writes import (
+    check_resolutions,
+    check_write,
+    is_search_index,
+    resolutions_of,
+)
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement
+
+
+class Shows(enum.Enum):
+    """What the result of a successful statement depends on. The commit validates no more than that."""
+
+    NOTHING = enum.auto()  # an INSERT of values: it has this result, or the commit fails
+    EXISTENCE = enum.auto()  # an UPDATE by key or an upsert, if it has found its row
+    ROWS = enum.auto()
+
+
+@dataclass(frozen=True, eq=False)
+class SandboxPlan:
+    """A statement that can run in the sandbox."""
+
+    text: str
+    schema: Schema
+    scans: Sequence[Scan]
+    shows: Shows = Shows.ROWS
+    target: Layout | None = None  # None for a query
+    written: Sequence[Layout] = ()  # also by triggers and foreign keys
+    may_replace: bool = False  # a conflict may delete a row
+    is_direct: bool = True  # it fires no trigger
+    # Its triggers update rows. If it finds several rows itself, their order may decide what is stored.
+    allows_one_row: bool = False
+    # The rows of an INSERT that can fail only for a NULL or for its key.
+    plain_rows: Sequence[Cells] = ()
+    # Its count of all changes is the server's, and is validated.
+    counts_all: bool = False
+    changed: Scan | None = None  # the rows of an UPDATE or DELETE
+    # The names and declared types of its result, from its first run on.
+    described: list[list[tuple[str, str]]] = field(default_factory=list)
+
+    @cached_property
+    def uses(self) -> frozenset[tuple[str, bool]]:
+        """The tables that the sandbox needs for it, each with whether it is written."""
+        read = ((scan.layout.name, False) for scan in self.scans)
+        return frozenset([*read, *((layout.name, True) for layout in self.written)])
+
+    @property
+    def has_links(self) -> bool:
+        """Whether the rows of one scan decide which rows another one needs."""
+        return any(scan.links for scan in self.scans)
+
+    def accepts_all(self, rows: Sequence[Row]) -> bool:
+        """Return whether it is an INSERT that succeeds for these values if its keys are free."""
+        if self.target is None or not self.plain_rows:
+            return False
+        required = [fold(each.name) for each in self.target.table.columns if each.not_null]
+        operands = [cells[name] for cells in self.plain_rows for name in required]
+        return all(each and None not in map(each.value, rows) for each in operands)
+
+
+def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) -> SandboxPlan:
+    """Return the plan of a query, or of a write to these tables. Raises NeedsServer if there is none."""
+    node, layouts = statement.tree, layouts_of(schema)
+    try:
+        scans = Scans(node, statement.text, schema, layouts.__getitem__)
+    except RecursionError:
+        raise NeedsServer("its queries are nested too deeply") from None
+    if isinstance(node, tree.Query):
+        return SandboxPlan(statement.text, schema, scans.all)
+    if not isinstance(node, tree.Write):
+        raise NeedsServer("it is neither a query nor a write of rows")
+    target = layouts[node.target.name.folded]
+    check_write(node, target, scans)
+    check_parent_keys(node, schema)
+    triggers = reach(statement, schema).triggers
+    steps = [
+        step
+        for trigger in triggers
+        for step in writes_of(trigger)
+        if not is_search_index(schema.table(step.target.name.folded))
+    ]
+    tables = [layouts[name] for name in sorted(written) if not is_search_index(schema.table(name))]
+    resolutions = {each.resolution for each in (node, *steps)}
+    resolutions = resolutions.union(*(resolutions_of(each.table) for each in tables))
+    may_skip = "IGNORE" in resolutions or any(trigger.ignores for trigger in triggers)
+    shows = Shows.ROWS if may_skip else _shows(node, target.table, scans)
+    if shows is Shows.EXISTENCE and not _has_certain_keys(
+        node, target, footprint(statement, schema)
+    ):
+        shows = Shows.ROWS
+    has_side_effects = bool(triggers) or len(written) > 1
+    return SandboxPlan(
+        statement.text,
+        schema,
+        scans.all,
+        shows,
+        target,
+        tables,
+        may_replace="REPLACE" in resolutions,
+        is_direct=not triggers,
+        allows_one_row=scans.target is not None and not all(map(_only_adds, steps)),
+        plain_rows=() if triggers else _plain_rows(node, target.table, schema),
+        changed=scans.target,
+        counts_all=len(tables) == len(written) and (shows is Shows.ROWS or not has_side_effects),
+    )
+
+
+def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
+    """Return the plan of a statement all of whose tables the transaction has made. Raises NeedsServer.
+
+    Both SQLites have all their rows, the same rowids and no statistics. So it may depend on the order of rows.
+    """
+    node, layouts, found = statement.tree, layouts_of(schema), footprint(statement, schema)
+    check_alike(node)
+    if found is None or not found.is_direct:
+        raise NeedsServer(
+            "it uses a view, a trigger or WITH in a way that the driver cannot follow"
+        )
+    names = {each.name.folded for each in node.walk(tree.Table)} | found.read | found.written
+    scans = [Scan(layouts[name]) for name in sorted(names)]
+    if not isinstance(node, tree.Write):
+        return SandboxPlan(statement.text, schema, scans)
+    if isinstance(node, tree.Update | tree.Delete) and node.limit:
+        raise NeedsServer("not every SQLite allows its LIMIT")
+    target = layouts[node.target.name.folded]
+    check_resolutions(node, target.table)
+    for upsert in node.walk(tree.Upsert):
+        check_upsert(upsert, target.table)
+    return SandboxPlan(
+        statement.text,
+        schema,
+        scans,
+        Shows.ROWS,
+        target,
+        [target],
+        may_replace=True,
+        counts_all=True,
+    )
+
+
+def _shows(write: tree.Write, table: Table, scans: Scans) -> Shows:
+    match write:
+        case tree.Insert(query=None, upserts=[]) if not has_subquery(write):
+            return Shows.NOTHING
+        case tree.Update(returning=None) if scans.target and _is_only_by_key(
+            scans.target, write.where
+        ):
+            return Shows.EXISTENCE
+        case tree.Insert(query=None, returning=None, rows=[_], upserts=[upsert]):
+            if _updates_by_values(write, upsert, table):
+                return Shows.EXISTENCE
+    return Shows.ROWS
+
+
+def _has_certain_keys(write: tree.Write, target: Layout, found: Footprint | None) -> bool:
+    """Return whether the unique values that a write leaves in its table do not depend on other columns.
+
+    Else a trigger might delete the row before it is counted, or `SET id = n` move it away from a later UPDATE.
+    """
+    if found is None or target.table.resolves_conflicts:
+        return False
+    if target.name not in found.vacated | found.rekeyed:
+        return True
+    cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else None
+    if cells is None or not found.is_direct:
+        return False
+    return all(cells[name] for name in target.table.unique_columns.intersection(cells))
+
+
+def _updates_by_values(insert: tree.Insert, upsert: tree.Upsert, table: Table) -> bool:
+    """Return whether an upsert of one row updates any row in its way, which its own values determine."""
+    if not upsert.assignments or upsert.where:
+        return False
+    if table.without_rowid and len(table.unique_indexes) > 1:
+        return False  # nothing tells whether it has inserted the row, with its other unique values
+    # The driver guards a reserved key by a query. That does not matter to a conflict in other columns.
+    cells = zip(inserted_columns(insert, table), insert.rows[0].items, strict=False)
+    queried = [table.column(name) for name, value in cells if has_subquery(value)]
+    if not queried:
+        return True
+    if (key := table.rowid_column) is None or queried != [key] or not upsert.index:
+        return False
+    named = [table.column(name) for each in upsert.index for name in names_in(each)]
+    return all(each and each is not key and not each.generated for each in named)
+
+
+def _is_only_by_key(scan: Scan, where: tree.Expression | None) -> bool:
+    return scan.is_single and len([*tree.conjuncts(where)]) == len(scan.terms)
+
+
+def _only_adds(step: tree.Write) -> bool:
+    return (
+        isinstance(step, tree.Insert)
+        and not (step.query or step.upserts or step.resolution)
+        and not has_subquery(step)
+    )
+
+
+def _plain_rows(write: tree.Write, table: Table, schema: Schema) -> Sequence[Cells]:
+    has_constraints = (
+        table.strict
+        or table.checks
+        or len(table.insertable) < len(table.columns)
+        or any(index.unique or index.can_refuse_values for index in table.indexes)
+        or (schema.enforces_foreign_keys and not all(key.is_deferred for key in table.foreign_keys))
+    )
+    if has_constraints or not isinstance(write, tree.Insert) or write.returning:
+        return ()
+    rows = inserted_rows(write, table) or ()
+    is_plain = all(None not in row.values() and len(row) == len(table.columns) for row in rows)
+    return rows if is_plain else ()
+
+
+def changed_columns(
+    node: tree.Node, schema: Schema, written: frozenset[str]
+) -> dict[str, frozenset[str] | None]:
+    """Return the tables of a write that only the server runs, with the columns that it may set; None for all."""
+    if EVERYTHING in written:
+        return dict.fromkeys(schema.tables)
+    if isinstance(node, tree.Update | tree.Delete) and len(written) == 1:
+        [name] = written
+        table = schema.tables.get(name)
+        assigned = {name.folded for each in node.walk(tree.Assignment) for name in each.columns}
+        if table and not table.triggers and not any(map(table.is_rowid, assigned)):
+            cascaded = (key.columns for key in table.foreign_keys if key.parent == name)
+            return {name: frozenset(assigned.union(*cascaded))}
+    return dict.fromkeys(written)
+
+
+class Seed(NamedTuple):
+    """What the rows of a plain query of one table can give to the sandbox."""
+
+    scan: Scan
+    # Takes the columns of the layout from its result; None if it lacks one.
+    row: Picker | None
+    key: Picker | None  # the same for the first key of the table
+    is_only_by_key: bool  # without a row, it shows that there is none with this key
+    # Takes the columns of its result from a fetched row, if the query does no more than show these.
+    shown: Picker | None = None
+    # What the whole row gives, if that is fetched with the query.
+    of_fetch: Seed | None = None
+
+
+def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
+    """Return how a query seeds the sandbox; None if its rows are not simply rows of a table."""
+    query = statement.tree
+    match query, plan.scans:
+        case tree.Query(
+            with_=None, select=tree.Select(from_=tree.From([source]), group=[]) as select
+        ), [scan]:
+            layout = scan.layout
+        case _:
+            return None
+    if not isinstance(source.relation, tree.Table) or source.relation.name.folded != layout.name:
+        return None
+    alias, names = (source.alias or source.relation.name).folded, list[str]()
+    of_fetch = Seed(scan, itemgetter(slice(None)), None, is_only_by_key=True)
+    for each in select.columns:
+        if isinstance(each, tree.Star):
+            names += [fold(column.name) for column in layout.table.columns]
+        elif column := column_of(each.value, layout.table, alias):
+            names.append(fold(column.name))
+        else:
+            return Seed(scan, None, None, False, None, of_fetch)  # it may be an aggregate
+
+    def places(columns: Sequence[str]) -> Picker | None:
+        return picker(map(names.index, columns)) if {*columns} <= {*names} else None
+
+    assert isinstance(query, tree.Query)
+    key = places(layout.keys[0]) if layout.keys else None
+    is_complete = _is_only_by_key(scan, select.where) and _keeps_first_row(query.limit)
+    is_part = is_complete and not (select.having or query.order) and {*names} <= {*layout.columns}
+    shown = layout.picker(names) if is_part else None
+    return Seed(scan, places(layout.columns), key, is_complete, shown, of_fetch)
+
+
+def _keeps_first_row(limit: tree.Limit | None) -> bool:
+    match limit:
+        case tree.Limit([tree.Literal(int(count))]):
+            return count > 0
+    return limit is None

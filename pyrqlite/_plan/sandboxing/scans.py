@@ -1,0 +1,420 @@
+"""Find the rows that a statement can touch: one scan for each use of a table.
+
+A scan may have too many rows, never too few. The sandbox holds only true rows, and SQLite applies the
+statement's own conditions to them. So a condition that is not understood is simply left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.binding.column_values import (
+    CONSTANT_ROWS,
+    NULL,
+    Operand,
+    constant_rows,
+    has_subquery,
+    operand_of,
+)
+from pyrqlite._plan.binding.where_terms import (
+    Cell,
+    Scope,
+    ScopeEntry,
+    Term,
+    compare_alike,
+    scope_of_select,
+    with_inner,
+    without_parentheses,
+)
+from pyrqlite._plan.conflicts.predicate import Cover, Layout, Picker, Row, make_cover, picker_of
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.supported_sql import check_alike
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import JSON_TABLES
+
+_UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
+# The reason for a dry run that a split of the write can save.
+ORDER_OF_ROWS = "its effect may depend on the order of rows"
+
+
+class Link(NamedTuple):
+    """The values that the rows of an earlier scan have in a column."""
+
+    scan: Scan
+    column: str  # folded
+
+
+@dataclass(eq=False)
+class Scan:
+    """The rows of a table in which each column of `terms` has one of the values of its term."""
+
+    layout: Layout
+    terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
+    condition: str = ""  # as in a `Cover`, if it may select fewer rows than the terms
+    arguments: Sequence[Operand] = ()  # of the condition
+    # The condition ends with an open LIMIT. A cover takes more rows: the transaction may have changed some.
+    limit: Operand | None = None
+
+    @property
+    def key(self) -> tuple[str, ...] | None:
+        """A unique key among the columns of its terms."""
+        return next((key for key in self.layout.keys if self.terms.keys() >= {*key}), None)
+
+    @property
+    def is_single(self) -> bool:
+        """Whether it has at most one row."""
+        terms = (self.terms[name] for name in self.key or ())
+        return self.key is not None and all(
+            term.scan.is_single if isinstance(term, Link) else len(term) <= 1 for term in terms
+        )
+
+    # The cached properties are for runs. All terms are known by then.
+
+    @cached_property
+    def columns(self) -> tuple[str, ...]:
+        """The columns of its covers."""
+        return tuple(sorted(self.terms))
+
+    @cached_property
+    def pick(self) -> Picker:
+        """What takes the values of its cover from those of the statement; none unless each term has one operand."""
+        terms = map(self.terms.__getitem__, self.columns)
+        operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
+        return picker_of(operands if len(operands) == len(self.columns) else ())
+
+    @cached_property
+    def has_text(self) -> bool:
+        """Whether one of its columns turns numbers into texts."""
+        return any(map(self.layout.is_text, self.columns))
+
+    @cached_property
+    def is_by_key(self) -> bool:
+        """Whether its terms are those of a key, and no others."""
+        return self.columns in self.layout.keys
+
+    @property
+    def links(self) -> list[Link]:
+        """Its terms that are links."""
+        return [term for term in self.terms.values() if isinstance(term, Link)]
+
+    def only_cover(self, values: Row) -> Cover | None:
+        """Return its cover if these values of the statement give one key; else None."""
+        if self.is_by_key and (found := tuple(self.pick(values))):
+            for value in found:
+                if value is None or type(value) is float:
+                    return None
+            return make_cover((self.layout.name, self.columns, found, "", ()))
+        return None
+
+
+class Scans:
+    """The scans of a statement, or of a part of a trigger. Raises NeedsServer if it cannot run locally.
+
+    `text` is what the spans of `node` refer to. `fired_on` is the table of the trigger.
+    """
+
+    def __init__(
+        self,
+        node: tree.Node,
+        text: str,
+        schema: Schema,
+        layout: Callable[[str], Layout],
+        fired_on: Table | None = None,
+    ) -> None:
+        self._schema, self._layout, self._text = schema, layout, text
+        # Each one comes after those that it has links to.
+        self.all: list[Scan] = []
+        # In a trigger the operands are not parameters, but these columns of NEW and OLD, as SQL.
+        self.arguments: list[str] = []
+        # The scan of the rows that an UPDATE or DELETE changes.
+        self.target: Scan | None = None
+        # A subquery may have another result if the rows are found in another order.
+        self.depends_on_order = False
+        # It is an UPDATE ... FROM of constants, whose rows any SQLite changes in the order of the table.
+        self.has_one_order = False
+        self._root = node
+        self._first_rows: tree.Query | None = None  # a subquery that the condition of a scan has
+        self._scan_of: dict[ScopeEntry, Scan] = {}
+        self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
+        self._check(node)
+        rows = [ScopeEntry(name, fired_on, is_trigger_row=True) for name in ("new", "old")]
+        self._visit(node, Scope(rows) if fired_on else None)
+        self._check_rowids(node, fired_on)
+
+    def _check(self, node: tree.Node) -> None:
+        check_alike(node)
+
+    def _visit(self, root: tree.Node, scope: Scope | None) -> None:
+        """Add the scans of a node and of all inside it."""
+        waiting = [root]
+        while waiting:
+            match node := waiting.pop():
+                case tree.Query():
+                    self._query(node, scope)
+                case tree.Update() | tree.Delete():
+                    self._change(node, scope)
+                case tree.Exists(tree.Subquery(query)):
+                    self._query(query, scope, is_set=True, may_limit=True)
+                case tree.In(operand, _, tree.Subquery(query)):
+                    self._query(query, scope, is_set=True)
+                    waiting.append(operand)
+                case tree.Table():
+                    self._join([self._source(node, None)])
+                    waiting += node.children()
+                case tree.With() | tree.Upsert() | tree.Returning() if scope is not None:
+                    self._visit(node, None)  # their names do not mean the rows of this scope
+                case _:
+                    waiting += node.children()
+
+    def _query(
+        self,
+        query: tree.Query,
+        scope: Scope | None,
+        *,
+        is_set: bool = False,
+        may_limit: bool = False,
+    ) -> None:
+        """Add a query. If it `is_set`, its user does not see the order of its rows."""
+        if query is self._first_rows:
+            return
+        for core in query.cores:
+            if isinstance(core, tree.Values):
+                self._visit(core, scope)
+                continue
+            sources = self._select(core, scope)
+            is_single = all(
+                each.constants or ((scan := self._scan_of.get(each)) and scan.is_single)
+                for each in sources
+            )
+            is_plain = not core.group and not any(each.has(tree.Call) for each in core.columns)
+            is_whole_set = is_set and is_plain and (may_limit or query.limit is None)
+            self.depends_on_order |= not (is_single or is_whole_set or _is_aggregate(core))
+        for clause in filter(None, (query.with_, *query.order, query.limit)):
+            self._visit(clause, None)
+
+    def _select(self, select: tree.Select, outer: Scope | None) -> list[ScopeEntry]:
+        entries = without_parentheses(select.from_)
+        found = {each: self._source(each.relation, each.alias) for each in with_inner(entries)}
+        scope = scope_of_select(select, entries, found, outer)
+        sources = [*found.values()]
+        self._join(sources)
+        if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
+            self._add_condition(sources[0], select.where, scope)
+        for node in select.children():
+            if node is not select.from_:
+                self._visit(node, scope)
+        for entry in found:
+            arguments = entry.relation.arguments if isinstance(entry.relation, tree.Table) else None
+            for node in filter(None, (entry.on, arguments)):
+                # Inside of parentheses, names may mean other columns.
+                self._visit(node, scope if entry in entries else None)
+        return sources
+
+    def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
+        keys, has_from = _constant_keys(write), isinstance(write, tree.Update) and write.from_
+        if write.limit or (has_from and not keys):
+            raise NeedsServer(ORDER_OF_ROWS)
+        scan = self.target = Scan(self._layout(write.target.name.folded), keys)
+        self.has_one_order = bool(has_from)
+        source = self._entry((write.target.alias or write.target.name).folded, scan)
+        scope = Scope([source], outer)
+        scope.add_terms(write.where, [source])
+        self._join([source])
+        self._add_condition(source, write.where, scope)
+        for node in write.children():
+            self._visit(node, scope)
+
+    def _source(
+        self, relation: tree.Table | tree.Subquery | tree.From, alias: tree.Name | None
+    ) -> ScopeEntry:
+        if isinstance(relation, tree.From):
+            return ScopeEntry(alias.folded if alias else "")  # its tables are entries of their own
+        if isinstance(relation, tree.Subquery):
+            self._query(relation.query, None, is_set=True)
+            return ScopeEntry(alias.folded if alias else "", constants=_constants(relation.query))
+        name, opaque = relation.name.folded, ScopeEntry((alias or relation.name).folded)
+        if view := self._schema.view(name):
+            inner = type(self)(view.definition, view.sql, self._schema, self._layout)
+            self.all += inner.all
+            self.depends_on_order |= inner.depends_on_order
+            return opaque
+        if name not in self._schema.tables and name in (*self._common, *JSON_TABLES):
+            return opaque
+        scan = Scan(self._layout(name))
+        if name in self._common:  # either may be meant
+            self.all.append(scan)
+            return opaque
+        return self._entry(opaque.alias, scan)
+
+    def _entry(self, alias: str, scan: Scan) -> ScopeEntry:
+        entry = ScopeEntry(alias, scan.layout.table)
+        self._scan_of[entry] = scan
+        return entry
+
+    # Terms
+
+    def _join(self, sources: Sequence[ScopeEntry]) -> None:
+        """Add the scans of a FROM clause."""
+        waiting = {self._scan_of[each]: each.terms for each in sources if each in self._scan_of}
+        while waiting:
+            for scan, terms in waiting.items():
+                for term in terms:
+                    self._add_term(scan, term)
+            # The narrowest table leads to the rows of the others.
+            best = max(waiting, key=lambda scan: (scan.key is not None, len(scan.terms)))
+            if (key := best.key) is not None:
+                best.terms = {name: best.terms[name] for name in key}
+            del waiting[best]
+            self.all.append(best)
+
+    def _add_term(self, scan: Scan, term: Term) -> None:
+        if (name := term.name) in scan.terms:
+            return
+        if term.operands is not None:
+            scan.terms[name] = term.operands
+        elif term.partner is not None:
+            source, table, other = term.partner
+            if not compare_alike(scan.layout.table, term.column, table, other):
+                return
+            if source.is_trigger_row:
+                self.arguments.append(f"{source.alias}.{quote_name(other.name)}")
+                scan.terms[name] = [Operand(len(self.arguments))]
+            elif self._scan_of[source] in self.all:
+                scan.terms[name] = Link(self._scan_of[source], fold(other.name))
+
+    def _add_condition(
+        self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
+    ) -> None:
+        """Let the server apply all of a WHERE clause, if that has more than terms and can stand alone."""
+        scan = self._scan_of.get(source)
+        if where is None or scan is None or scan.key or scope.outer:
+            return
+        if has_subquery(where):
+            if isinstance(self._root, tree.Query):
+                self._add_first_rows(scan, where, scope)
+            return
+        if len([*tree.conjuncts(where)]) == len(scan.terms):
+            return
+        if any(
+            each.name.folded in scope.aliases and scope.resolve(each) is None
+            for each in where.walk(tree.Reference)
+        ):
+            return
+        parameters = [*where.walk(tree.Parameter)]
+        edits = [
+            Edit(each.start - where.start, each.stop - where.start, f"?{number}")
+            for number, each in enumerate(parameters, 1)
+        ]
+        text = splice(self._text[where.start : where.stop], edits)
+        scan.condition = f"AS {quote_name(source.alias)} WHERE {text}"
+        scan.arguments = [Operand(each.number) for each in parameters]
+
+    def _add_first_rows(self, scan: Scan, where: tree.Expression, scope: Scope) -> None:
+        """Let the server find the rows for `key IN (SELECT key FROM the same table ... LIMIT n)`, as in a queue."""
+        for part in tree.conjuncts(where):
+            match part:
+                case tree.Binary(subject, "=", tree.Subquery(query)) | tree.In(
+                    subject, False, tree.Subquery(query)
+                ):
+                    cell = scope.resolve(subject)
+                case _:
+                    continue
+            if isinstance(cell, Cell) and (count := _count_of_first_keys(query, cell)):
+                assert query.limit is not None
+                start, stop = query.start, query.limit.start
+                given = [each for each in query.walk(tree.Parameter) if each.start < stop]
+                edits = [
+                    Edit(each.start - start, each.stop - start, f"?{number}")
+                    for number, each in enumerate(given, 1)
+                ]
+                text = splice(self._text[start:stop], edits)
+                key = quote_name(cell.column.name)
+                scan.condition = f"WHERE {key} IN ({text} LIMIT "
+                scan.arguments = [Operand(each.number) for each in given]
+                scan.terms, scan.limit, self._first_rows = {}, count, query
+                return
+
+    def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
+        """Refuse a rowid that is not a column: the server gives new rows other ones."""
+        names = {each.folded for each in node.walk(tree.Name)}.intersection(ROWID_NAMES)
+        tables = [fired_on, *(scan.layout.table for scan in self.all)]
+        if isinstance(node, tree.Insert):
+            tables.append(self._schema.table(node.target.name.folded))
+        for table in filter(None, tables):
+            if table.rowid_column is None and any(map(table.is_rowid, names)):
+                raise NeedsServer(f"it uses the rowid of {table.name}, which is not a column")
+
+
+def _count_of_first_keys(query: tree.Query, key: Cell) -> Operand | None:
+    """Return the LIMIT of a query that shows this key of some rows of its table, and uses no other row."""
+    match query:
+        case tree.Query(
+            with_=None,
+            select=tree.Select(
+                False, [tree.ResultColumn(value)], tree.From([source]), _, [], None, []
+            ),
+            limit=tree.Limit([count]),
+        ) if isinstance(source.relation, tree.Table) and not has_subquery(query):
+            name = source.relation.name
+        case _:
+            return None
+    if name.folded != fold(key.table.name) or (key.column,) not in key.table.keys:
+        return None
+    own = Scope([ScopeEntry((source.alias or name).folded, key.table)])
+    shown = own.resolve(value)
+    if not (isinstance(shown, Cell) and shown.column is key.column):
+        return None
+    if any(call.over for call in query.walk(tree.Call)):
+        return None
+    references = query.walk(tree.Reference)
+    return operand_of(count) if all(own.resolve(e) or _is_truth(e) for e in references) else None
+
+
+def _is_truth(reference: tree.Reference) -> bool:
+    return reference.table is None and reference.name.folded in ("true", "false")
+
+
+def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:
+    """Return the terms of a write of constants whose keys are in a VALUES; none for any other."""
+    match constant_rows(write):
+        case tree.Query(cores=[tree.Values(rows)]) if write.where:
+            references = write.where.walk(tree.Reference)
+            key = (e.name.folded for e in references if e.table and e.table.folded != CONSTANT_ROWS)
+            return {
+                name: [operand_of(row.items[place]) or NULL for row in rows]
+                for place, name in enumerate(key)
+            }
+    return {}
+
+
+def _constants(query: tree.Query) -> dict[str, Operand] | None:
+    match query.select:
+        case tree.Select(columns=[tree.ResultColumn(value, tree.Name(folded=name))], from_=None):
+            operand = operand_of(value)
+            return None if operand is None else {name: operand}
+    return None
+
+
+def _is_aggregate(select: tree.Select) -> bool:
+    """Return whether a SELECT has one value, of all its rows in any order."""
+    match select:
+        case tree.Select(columns=[tree.ResultColumn(value)], group=[], having=None):
+            return _is_of_all_rows(value)
+    return False
+
+
+def _is_of_all_rows(value: tree.Expression) -> bool:
+    match tree.unwrap(value):
+        case tree.Call("coalesce" | "ifnull", arguments=[inner, tree.Literal()]):
+            return _is_of_all_rows(inner)
+        case tree.Binary(inner, _, tree.Literal()):
+            return _is_of_all_rows(inner)
+        case tree.Call(function, arguments=[] | [_], over=None):
+            return function in _UNORDERED_AGGREGATES
+    return False

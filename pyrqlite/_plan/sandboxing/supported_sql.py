@@ -1,0 +1,183 @@
+"""What the client's SQLite and the server's do alike. Nothing else runs in the sandbox."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from pyrqlite._plan.binding.cascades import actions_after, changes_of, consequences, may_replace
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, words
+from pyrqlite._sql.schema import Column, Schema, Table
+from pyrqlite._sql.volatile_functions import CURRENT_TIME, DATE_FUNCTIONS, meaning_of
+from pyrqlite.types import Value
+
+# All supported servers have these. Their results depend neither on the connection nor on chance.
+FUNCTIONS = words(
+    """
+    abs char coalesce concat concat_ws format glob hex ifnull iif instr length like likelihood likely lower ltrim
+    max min nullif octet_length printf quote replace round rtrim sign substr substring trim typeof unhex unicode
+    unlikely upper zeroblob
+    avg count group_concat string_agg sum total
+    cume_dist dense_rank first_value lag last_value lead nth_value ntile percent_rank rank row_number
+    current_date current_time current_timestamp date datetime julianday strftime time timediff unixepoch
+    -> ->> json json_array json_array_length json_extract json_group_array json_group_object json_insert
+    json_object json_patch json_quote json_remove json_replace json_set json_type json_valid
+    """
+)
+
+
+def is_alike_definition(node: tree.Node) -> bool:
+    """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
+    match node:
+        case tree.AlterTable(action=action):  # only the latest versions know the other forms
+            return action in ("RENAME TO", "RENAME COLUMN", "ADD COLUMN", "DROP COLUMN")
+        case tree.CreateTableAs():
+            functions = {call.function for call in node.walk(tree.Call)}
+            names = (name.folded for name in node.walk(tree.Name))
+            return (
+                functions <= {"coalesce", "count", "ifnull", "max", "min", "nullif"}
+                and not (node.has(tree.Like) or node.has(tree.Parameter))
+                # Older servers write a REAL as another text.
+                and not node.has(tree.Cast)
+                and all(each.operator != "||" for each in node.walk(tree.Binary))
+                and not any(name.startswith(("sqlite_", "pragma_", "dbstat")) for name in names)
+            )
+    return not isinstance(node, tree.Unknown)
+
+
+def check_alike(node: tree.Node) -> None:
+    """Raise NeedsServer if the two SQLites may differ in a statement."""
+    for each in node.walk(tree.Node):
+        match each:
+            case tree.Unknown():
+                raise NeedsServer("the driver cannot read its syntax")
+            case tree.Call(function) if function not in FUNCTIONS:
+                raise NeedsServer(f"it calls {function}()")
+            case tree.Like(operator="MATCH" | "REGEXP" as operator):
+                raise NeedsServer(f"it uses {operator}")
+
+
+def check_parent_keys(write: tree.Write, schema: Schema) -> None:
+    """Raise NeedsServer if a write sets the key of a parent in a way that SQLite 3.53 may refuse, and 3.55 not.
+
+    That is so in a table that refers to itself, and with REPLACE.
+    """
+    if not (schema.enforces_foreign_keys and schema.references):
+        return
+    for change in consequences(schema, changes_of(write)):
+        for child, _, _ in actions_after(schema, change) if change.event == "UPDATE" else ():
+            if child == change.table or may_replace(schema, change):
+                raise NeedsServer(f"versions of SQLite differ in a new key of {change.table}")
+
+
+# Functions that are alike for most values
+
+CLOCK_KEYWORDS = words("current_date current_time current_timestamp")
+GUARDED_FUNCTIONS = frozenset(DATE_FUNCTIONS) | words("format glob like printf substr substring")
+# Not `localtime` and `utc`, which use the zone of the machine; nor `end of` and `weekday -1` of SQLite 3.55.
+_MODIFIER = re.compile(
+    r"[-+\d].*|start of (day|month|year)|weekday \d|unixepoch|julianday|auto|subsec(ond)?|ceiling|floor",
+    re.IGNORECASE,
+)
+# SQLite 3.46 rounds such a time up to the next second. The last digit of %J differs in 3.55.
+_ROUNDED = re.compile(r":\d\d\.999[5-9]|%J")
+_FORMAT = re.compile(r"([^%]|%[-+ ,\d]*(\.[0-6])?[%cdfioqQsuwxX])*")
+
+
+def reads_clock(function: str, arguments: Sequence[Value]) -> bool:
+    """Return whether a call with these values depends on the current time."""
+    if function not in DATE_FUNCTIONS:
+        return function in CLOCK_KEYWORDS
+    times = arguments[DATE_FUNCTIONS[function]]
+    return not times or any(meaning_of(each) in CURRENT_TIME for each in times)
+
+
+def is_call_alike(function: str, arguments: Sequence[Value], result: Value) -> bool:
+    """Return whether the server would have the same result for one of the GUARDED_FUNCTIONS."""
+    if bytes in map(type, arguments):  # in apsw's build no pattern matches a blob
+        return False
+    if function in ("format", "printf"):  # before 3.55, an empty result may be NULL
+        return bool(result and _FORMAT.fullmatch(str(arguments[0])))
+    if function in DATE_FUNCTIONS:
+        texts = [*map(str, arguments)]
+        modifiers = texts[2 if function in ("strftime", "timediff") else 1 :]
+        return all(map(_MODIFIER.fullmatch, modifiers)) and not any(map(_ROUNDED.search, texts))
+    return True
+
+
+# Upserts
+
+_COMPUTING = ("+", "-", "*", "/", "%", "||", "&", "|", "<<", ">>", "->", "->>", "AND", "OR")
+
+
+def compared(node: tree.Node) -> Sequence[tree.Expression]:
+    """Return the expressions that a node compares with each other."""
+    match node:
+        case tree.Binary(left, operator, right) if operator not in _COMPUTING:
+            return left, right
+        case tree.Between(operand, _, low, high):
+            return operand, low, high
+        case tree.In(operand, _, among):
+            return operand, *(among.items if isinstance(among, tree.Parentheses) else ())
+        case tree.Case(tree.Expression() as operand, branches):
+            return operand, *(each.condition for each in branches)
+        case tree.Call("min" | "max" | "nullif", arguments=arguments):
+            return arguments
+    return ()
+
+
+def check_upsert(upsert: tree.Upsert, table: Table) -> None:
+    """Raise NeedsServer if it matters that `excluded.x` has an affinity and a collation only since SQLite 3.55."""
+    parents = {child: node for node in upsert.walk(tree.Node) for child in node.children()}
+    # Before, a conflict of the rowid is even found before the new values are converted.
+    targets = [name.folded for term in upsert.index for name in term.walk(tree.Name)]
+    is_converted = table.rowid_column is None or any(
+        table.column(name) not in (None, table.rowid_column) for name in targets
+    )
+    for each in upsert.walk(tree.Reference):
+        column = table.column(each.name.folded)
+        if column is not None and each.table is not None and each.table.folded == "excluded":
+            is_plain = is_converted and _ignores_column(each, parents[each], column, table)
+            if not (is_plain or _meets_own_column(each, parents, column)):
+                raise NeedsServer(
+                    f"versions of SQLite differ in the type of excluded.{column.name}"
+                )
+
+
+def _meets_own_column(
+    node: tree.Node, parents: Mapping[tree.Node, tree.Node], column: Column
+) -> bool:
+    """Return whether a value is only compared with its column or stored in it, which converts it anyway."""
+    name, is_text = fold(column.name), column.affinity == "TEXT"
+    match parents[node]:
+        case tree.Binary(tree.Reference() as left, operator, tree.Reference() as right):
+            if operator not in _COMPUTING:
+                return left.name.folded == right.name.folded
+        case tree.Binary(right=tree.Literal(None)) | tree.Unary("ISNULL" | "NOTNULL"):
+            return True
+    while True:
+        match parent := parents[node]:
+            case tree.Assignment(columns):
+                return [each.folded for each in columns] == [name]
+            case tree.Parentheses() | tree.Call("coalesce" | "ifnull") | tree.Case(operand=None):
+                node = parent
+            case tree.When(result=result) if result is node:
+                node = parent
+            case tree.Binary(_, operator) if operator in (("||",) if is_text else ("+", "-")):
+                node = parent
+            case _:
+                return False
+
+
+def _ignores_column(value: tree.Node, user: tree.Node, column: Column, table: Table) -> bool:
+    """Return whether the user of a value does the same without the affinity and the collation of its column."""
+    if not (operands := compared(user)):
+        return isinstance(user, tree.Assignment | tree.Binary | tree.Call | tree.Like)
+    kinds = str if column.affinity == "TEXT" else (int, float)
+    fits = len(operands) > 1 and all(
+        each is value or (isinstance(each, tree.Literal) and isinstance(each.value, kinds))
+        for each in operands
+    )
+    return table.collation(column) == "BINARY" and (fits or isinstance(user, tree.Call))

@@ -1,0 +1,103 @@
+"""Decide whether a write has the same effect on a part of the rows as on all of them."""
+
+from __future__ import annotations
+
+from pyrqlite._plan.binding.column_values import has_subquery
+from pyrqlite._plan.conflicts.predicate import Layout
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.scans import ORDER_OF_ROWS, Scans
+from pyrqlite._plan.sandboxing.supported_sql import check_upsert
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import ROWID_NAMES, Table, affinity_of
+
+# After such an error, more or less than the statement is undone.
+PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
+
+_SEARCH_MODULES = ("fts3", "fts4", "fts5")
+
+
+def is_search_index(table: Table | None) -> bool:
+    """Return whether this is a table for full-text search."""
+    definition = table and table.definition
+    return (
+        isinstance(definition, tree.CreateVirtualTable)
+        and definition.module.folded in _SEARCH_MODULES
+    )
+
+
+def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
+    """Raise NeedsServer if a write cannot run in the sandbox."""
+    table = layout.table
+    check_resolutions(write, table)
+    assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}
+    if any(map(table.is_rowid, assigned)):  # no trigger for UPDATE OF would notice
+        raise NeedsServer("it sets a rowid")
+    for upsert in write.walk(tree.Upsert):
+        check_upsert(upsert, table)
+    # Links are followed before the write, and these clauses run after a part of it.
+    has_late_query = any(map(has_subquery, (*write.walk(tree.Returning), *write.walk(tree.Upsert))))
+    if has_late_query and any(scan.links for scan in scans.all):
+        raise NeedsServer("it joins rows that it may have changed")
+    if depends_on_order(table, assigned, scans):
+        raise NeedsServer(ORDER_OF_ROWS)
+
+
+def check_resolutions(write: tree.Write, table: Table) -> None:
+    """Raise NeedsServer if an error may undo more or less than the write."""
+    if not {write.resolution, *resolutions_of(table)}.isdisjoint(PARTIAL_RESOLUTIONS):
+        raise NeedsServer("it resolves conflicts by ROLLBACK or FAIL")
+
+
+def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
+    """Return whether the order of rows may matter. The server has statistics, and may choose another plan.
+
+    Else "claim a job" would tell one job here, and take another one at the commit.
+    """
+    if scans.depends_on_order:
+        return True
+    if scans.target is None or scans.target.is_single or scans.has_one_order:
+        return False
+    reads_itself = sum(scan.layout.table is table for scan in scans.all) > 1
+    return bool(assigned) and (reads_itself or not table.unique_columns.isdisjoint(assigned))
+
+
+def keeps_rows(ddl: tree.Node) -> bool:
+    """Return whether the rows that the server has without this DDL can still be loaded after it."""
+    match ddl:
+        case tree.AlterTable(action="ADD COLUMN", new=tree.ColumnDefinition() as column):
+            return _has_one_default(column) and all(
+                name.folded not in ROWID_NAMES for name in ddl.walk(tree.Name)
+            )
+        case tree.Drop(kind):
+            return kind != "table"
+    return isinstance(ddl, tree.CreateIndex | tree.CreateTrigger | tree.CreateView)
+
+
+def _has_one_default(column: tree.ColumnDefinition) -> bool:
+    """Return whether old rows get the same DEFAULT as new ones. `TEXT DEFAULT 1.50` may give '1.50' and '1.5'."""
+    if affinity_of(column.type.words if column.type else "") not in ("TEXT", "BLOB"):
+        return True
+    return all(
+        isinstance(each.value, tree.Literal) and not isinstance(each.value.value, float)
+        for each in column.walk(tree.Default)
+    )
+
+
+def redefined_table(ddl: tree.Node) -> str | None:
+    """Return the table, folded, whose rows on the server are of no use after this DDL."""
+    return (
+        ddl.name.folded
+        if isinstance(ddl, tree.AlterTable | tree.Drop) and not keeps_rows(ddl)
+        else None
+    )
+
+
+def resolutions_of(table: Table) -> set[str]:
+    """Return the words after ON CONFLICT in the constraints of a table."""
+    if not table.resolves_conflicts:
+        return set()
+    return {
+        each.resolution
+        for each in table.definition.walk(tree.Constraint)
+        if isinstance(each, tree.PrimaryKey | tree.Unique | tree.NotNull)
+    }

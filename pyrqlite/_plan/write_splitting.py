@@ -1,0 +1,547 @@
+"""Split a write into a query, and one write whose rows are constants.
+
+    UPDATE t SET a = f(b) WHERE w       SELECT t.id, f(b) FROM t WHERE w
+                                        UPDATE t SET a = r.column2 FROM (VALUES ...) AS r WHERE t.id = r.column1
+    DELETE FROM t WHERE w               SELECT t.id FROM t WHERE w
+                                        DELETE FROM t WHERE t.id IN (...)
+    INSERT INTO t q                     q
+                                        INSERT INTO t VALUES ...
+
+It is one statement and not one for each row, since SQLite checks foreign keys at the end of a statement.
+The query keeps the program's text, so it may use tables and functions that the schema lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._plan.binding.cascades import changes_of, may_replace, side_effects
+from pyrqlite._plan.binding.column_values import CONSTANT_ROWS, has_subquery, names_in
+from pyrqlite._plan.binding.schema_copy import empty_copy
+from pyrqlite._plan.binding.used_tables import relations_in, views_in
+from pyrqlite._plan.conflicts.predicate import Row, layouts_of
+from pyrqlite._plan.determinism.defaults import omitted_defaults
+from pyrqlite._plan.determinism.functional_dependencies import is_aggregate, own_calls
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.keys.key_injection import inserted_columns
+from pyrqlite._plan.packing.bulk_insert import NotPackable, to_json
+from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name, words
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, View
+from pyrqlite._sql.statement import Statement, parse, parse_once
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import Source, sources_of
+from pyrqlite.types import Value
+
+_MOST_VALUES = 32_766  # of one statement in SQLite
+# More rows travel as one JSON text: to parse their placeholders would take longer than the write.
+_MOST_LISTED_ROWS = 2000
+_MOST_RECURRING_ROWS = 8  # the texts for more are not worth a place in a cache
+_DRAWN_FUNCTIONS = FUNCTIONS | {"random", "randomblob"}
+# These functions nest an argument that is marked as JSON, and quote any other text.
+_NESTING = words(
+    "json_array json_group_array json_group_object json_insert json_object json_quote json_replace json_set"
+)
+
+
+class NullInKey(NeedsServer):
+    """The key of a row has a NULL, so only its rowid finds it."""
+
+
+class Part(NamedTuple):
+    """SQL in which each placeholder is `?`."""
+
+    text: str = ""
+    numbers: tuple[int, ...] = ()  # that its placeholders have in the program's statement
+
+    def pick(self, values: Row) -> list[Value]:
+        """Return its values, given those of the program's statement."""
+        return [values[number - 1] for number in self.numbers]
+
+
+def _join(parts: Iterable[Part | str], separator: str = " ") -> Part:
+    found = [Part(each) if isinstance(each, str) else each for each in parts]
+    return Part(
+        separator.join(each.text for each in found if each.text),
+        tuple(number for each in found for number in each.numbers),
+    )
+
+
+class Split:
+    """The two halves of a write. Raises NeedsServer if it has none.
+
+    `views` are those of TEMP. If it `draws`, the client computes random values that depend on no row.
+    So the query can be validated.
+    """
+
+    def __init__(
+        self,
+        statement: Statement,
+        schema: Schema,
+        views: Sequence[View] = (),
+        *,
+        draws: bool = False,
+        by_rowid: bool = False,
+    ) -> None:
+        write = statement.tree
+        if not isinstance(write, tree.Write):
+            raise NeedsServer("the driver cannot read its syntax")
+        self.statement, self.schema, self._write, self._draws = statement, schema, write, draws
+        self._views = views
+        # The names that find a row of an UPDATE or DELETE. The query begins with them.
+        self.key: Sequence[str] = ()
+        # With more rows, SQLite would compute some values after it has changed others.
+        self.allows_one_row = False
+        # The entries of SET: a column, and its value unless that is in the query.
+        self._assigned: list[tuple[str, Part | None]] = []
+        self._sets_unique = False
+        # The expressions that the client computes, by their places in a row. The query has NULL there.
+        self._drawn: dict[int, Part] = {}
+        # The random DEFAULTs that an INSERT leaves out, by their columns. The client computes them too.
+        self._defaults: dict[str, Part] = {}
+        if isinstance(write, tree.Insert):
+            self._query = self._query_of_insert(write)
+        else:
+            table = schema.table(write.target.name.folded)
+            if table is None or table.kind != "table":
+                raise NeedsServer(f"{write.target.name.name.text} is not an ordinary table")
+            self.key = _key_of(table, schema, by_rowid=by_rowid)
+            self._query = self._query_of_change(write, table)
+        self.query = statement.variant(self._query.text)
+        if _passes_json(write, schema):
+            raise NeedsServer("a trigger or RETURNING would take its JSON for a plain text")
+
+    @property
+    def is_random(self) -> bool:
+        """Whether its rows depend on a random source."""
+        return bool(self._drawn or self._defaults or sources_of(self.query.tree) & Source.RANDOM)
+
+    @cached_property
+    def is_of_values(self) -> bool:
+        """Whether it inserts rows of VALUES that read no table. Its write of constants always has one text."""
+        rows = self._write.rows if isinstance(self._write, tree.Insert) else ()
+        size = len(rows) * len(rows[0].items) if rows else 0
+        return 0 < size <= _MOST_LISTED_ROWS and not self.query.tree.has(tree.Table)
+
+    @property
+    def uses_rowid(self) -> bool:
+        """Whether it finds its rows by a rowid that is not a column. Nodes may count those differently."""
+        table = self.schema.table(self._write.target.name.folded)
+        return table is not None and any(map(table.is_rowid, self.key))
+
+    @cached_property
+    def by_rowid(self) -> Split:
+        """The same write, if its rows are found by their rowids."""
+        return Split(self.statement, self.schema, self._views, draws=self._draws, by_rowid=True)
+
+    # The query
+
+    def query_values(self, values: Row) -> list[Value]:
+        """Return the values of `query`, given those of the statement."""
+        return self._query.pick(values)
+
+    def _span(self, start: int, stop: int, edits: Sequence[Edit] = ()) -> Part:
+        """Return a part of the statement. The placeholders in what `edits` replace are gone."""
+        inside = [
+            each
+            for each in self.statement.placeholders.all
+            if start <= each.start < stop
+            and not any(edit.start <= each.start < edit.stop for edit in edits)
+        ]
+        edits = [*edits, *(Edit(each.start, each.stop, "?") for each in inside)]
+        moved = (Edit(each.start - start, each.stop - start, each.text) for each in edits)
+        text = splice(self.statement.text[start:stop], moved)
+        return Part(text, tuple(each.number for each in inside))
+
+    def _part(self, node: tree.Node | None) -> Part:
+        return Part() if node is None else self._span(node.start, node.stop)
+
+    def _query_of_insert(self, insert: tree.Insert) -> Part:
+        source = insert.source
+        if not isinstance(source, tree.Query):
+            raise NeedsServer("it has no values")
+        if any(map(_has_aggregate, insert.rows)):
+            raise NeedsServer("it misuses an aggregate")
+        table = self.schema.table(insert.target.name.folded)
+        for each in omitted_defaults(insert, table) if table and insert.query else ():
+            if each.default and each.default_source & Source.RANDOM and _needs_no_row(each.default):
+                self._defaults[each.name] = Part(f"({each.default_sql}\n)")
+        edits = []
+        for place, column in _free_columns(source):
+            if self._draw(place, column.value):
+                edits.append(Edit(column.value.start, column.value.stop, "NULL"))
+        query = self._span(source.start, source.stop, edits)
+        if insert.with_ and source.with_:
+            query = _join(["SELECT * FROM (", query, ")"], "")
+        return _join([self._part(insert.with_), query])
+
+    def _query_of_change(self, write: tree.Update | tree.Delete, table: Table) -> Part:
+        columns: list[Part | str] = [*self._key_columns]
+        tables: list[Part | str] = [self._part(write.target)]
+        if write.target.name.schema is None and write.target.name.folded in _common(write):
+            tables = [_join(["main.", *tables], "")]  # in a query, the common table would hide it
+        if isinstance(write, tree.Update):
+            self._add_assignments(write, columns)
+            self._sets_unique = next(changes_of(write)).may_set(table.unique_columns)
+            if write.from_ is None:
+                self.allows_one_row = _sees_own_changes(write, table, self.schema, self._views)
+            elif write.limit:
+                raise NeedsServer("it has both FROM and LIMIT")
+            else:
+                tables.append(self._sources(write.from_))
+        selected = _join(columns, ", ")
+        parts: list[Part | str] = [self._part(write.with_), "SELECT", selected, "FROM"]
+        parts.append(_join(tables, ", "))
+        if write.where:
+            parts += ["WHERE", self._part(write.where)]
+        if write.order and not write.limit:
+            raise NeedsServer("it has ORDER BY without LIMIT")
+        if write.order:
+            parts += ["ORDER BY", self._span(write.order[0].start, write.order[-1].stop)]
+        return _join([*parts, self._part(write.limit)])
+
+    @property
+    def _key_columns(self) -> list[str]:
+        target = self._write.target
+        owner = self.statement.text_of(target.alias or target.name)
+        return [f"{owner}.{quote_name(name)}" for name in self.key]
+
+    def _sources(self, clause: tree.From) -> Part:
+        """Return the FROM of an UPDATE. Its joins must not take in the table before them."""
+        sources = self._span(clause.sources[0].start, clause.stop)
+        if any(
+            each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in clause.sources
+        ):
+            return _join(["(", sources, ")"], "")
+        return sources
+
+    def _add_assignments(self, update: tree.Update, columns: list[Part | str]) -> None:
+        for assignment in update.assignments:
+            if _has_aggregate(assignment.value):  # the query would be valid, and have one row
+                raise NeedsServer("it misuses an aggregate")
+            for name, value in zip(assignment.columns, self._values_of(assignment), strict=True):
+                column = quote_name(name.text)
+                if isinstance(value, Part):
+                    columns.append(value)
+                elif _is_constant(value):
+                    self._assigned.append((column, self._part(value)))
+                    continue
+                else:
+                    columns.append("NULL" if self._draw(len(columns), value) else self._part(value))
+                self._assigned.append((column, None))
+
+    def _values_of(self, assignment: tree.Assignment) -> Sequence[tree.Expression | Part]:
+        """Return a value for each column of an entry of SET."""
+        width = len(assignment.columns)
+        match tree.unwrap(assignment.value):
+            case _ if width == 1:
+                return [assignment.value]
+            case tree.Parentheses(items) if len(items) == width:
+                return items
+            case tree.Subquery() as row if not sources_of(row) & Source.RANDOM:
+                # Each column runs it again. It is materialized, so that each has the same plan and the same row.
+                names = [f"column{number}" for number in range(1, width + 1)]
+                head = f"(WITH _pyrqlite_row({', '.join(names)}) AS MATERIALIZED"
+                tails = (f"SELECT {name} FROM _pyrqlite_row)" for name in names)
+                return [_join([head, self._part(row), tail]) for tail in tails]
+        raise NeedsServer("the driver cannot take a row value of its SET apart")
+
+    # Random values
+
+    def _draw(self, place: int, value: tree.Expression) -> bool:
+        """Take an expression for the client to compute, if it is random and needs no row."""
+        if self._draws and sources_of(value) == Source.RANDOM and _needs_no_row(value):
+            self._drawn[place] = self._part(value)
+        return place in self._drawn
+
+    def _with_drawn(self, values: Row, found: Sequence[Row], width: int) -> Sequence[Row]:
+        """Return the rows of the query with their random values. Those of DEFAULTs follow its columns."""
+        parts = self._drawn | dict(enumerate(self._defaults.values(), width))
+        sqlite = empty_copy("UTF-8").connection
+        import apsw
+
+        query = _join(parts.values(), ", ")
+        rows = [[*row, *[None] * len(self._defaults)] for row in found]
+        try:
+            drawn = sqlite.executemany(f"SELECT {query.text}", [query.pick(values)] * len(rows))
+            for row, own in zip(rows, drawn, strict=True):
+                for place, value in zip(parts, own, strict=True):
+                    row[place] = value
+        except (apsw.Error, UnicodeDecodeError) as error:
+            raise NeedsServer(str(error)) from None
+        return rows
+
+    def size_query(self, width: int, most_rows: int) -> str:
+        """Return a query for the number of rows of `query`, up to one more than so many, and their bytes."""
+        names = [f"column{number}" for number in range(1, width + 1)]
+        size = "+".join(f"total(octet_length({name}))" for name in names)
+        return (
+            f"WITH {CONSTANT_ROWS}({', '.join(names)}) AS ({self.query.text}) "
+            f"SELECT count(*), {size} FROM (SELECT * FROM {CONSTANT_ROWS} LIMIT {most_rows + 1})"
+        )
+
+    @property
+    def width(self) -> int:
+        """How many columns its query has, if the statement is valid and the schema has its table."""
+        if isinstance(self._write, tree.Insert):
+            return len(
+                inserted_columns(self._write, self.schema.tables[self._write.target.name.folded])
+            )
+        return len(self.key) + sum(value is None for _, value in self._assigned)
+
+    # The write of constants
+
+    def write(
+        self, values: Row, found: Sequence[Row], width: int, *, packs_reals: bool = True
+    ) -> tuple[Statement, list[Value]]:
+        """Return the write for the rows of the query, which has `width` columns, and the values of that write.
+
+        `values` are those of the statement. `packs_reals` says whether the server reads a REAL in JSON exactly.
+        Raises NeedsServer.
+        """
+        if size := len(self.key):
+            if any(None in row[:size] for row in found):
+                raise NullInKey("a row has NULL in its key")
+            # If FROM has several matches for a row, SQLite takes the last one.
+            found = [*{tuple(row[:size]): row for row in found}.values()]
+        if self.allows_one_row and len(found) > 1:
+            raise NeedsServer("its SET may read what the statement itself changes in other rows")
+        if found and (self._drawn or self._defaults):
+            found = self._with_drawn(values, found, width)
+        width += len(self._defaults)
+        rows = self._rows(found, width, packs_reals)
+        if isinstance(self._write, tree.Insert):
+            text, bound = self._insert(self._write, values, rows, width)
+        else:
+            text, bound = self._change(values, rows, width)
+        recurs = self.statement.recurs and len(found) <= _MOST_RECURRING_ROWS
+        return (parse if recurs else parse_once)(text), bound
+
+    def _rows(self, found: Sequence[Row], width: int, packs_reals: bool) -> _Rows:
+        fits = len(found) * width + len(self.statement.placeholders.all) <= _MOST_VALUES
+        if found and (len(found) > _MOST_LISTED_ROWS or not fits):
+            try:
+                if "json_each" in self.schema.objects:
+                    raise NotPackable
+                text, cells = to_json(found, packs_reals)
+            except NotPackable:
+                if not fits:
+                    raise NeedsServer(
+                        f"it has more than {_MOST_VALUES:,} values, and JSON cannot carry them: write fewer "
+                        "rows at a time"
+                    ) from None
+            else:
+                named = ", ".join(f"{cell} AS column{n}" for n, cell in enumerate(cells, 1))
+                return _Rows(f"SELECT {named} FROM json_each(?)", [text], len(found), True)
+        marks = ", ".join([f"({', '.join('?' * width)})"] * len(found))
+        return _Rows(f"VALUES {marks}", [value for row in found for value in row], len(found))
+
+    def _insert(
+        self, insert: tree.Insert, values: Row, rows: _Rows, width: int
+    ) -> tuple[str, list[Value]]:
+        source = rows.query
+        if not rows.length:
+            source = f"SELECT {', '.join(['NULL'] * width)} WHERE 0"
+        elif rows.is_packed:  # WHERE keeps ON CONFLICT from being read as the ON of a join
+            source = f"SELECT * FROM {rows.source} WHERE true"
+        head, tail = self._ends
+        text = f"{head.text} {source} {tail.text}"
+        return text, [*head.pick(values), *rows.values, *tail.pick(values)]
+
+    def _change(self, values: Row, rows: _Rows, width: int) -> tuple[str, list[Value]]:
+        (head, tail), keys = self._ends, self._key_columns
+        bound, entries = head.pick(values), []
+        cells = [f"{CONSTANT_ROWS}.column{number}" for number in range(1, width + 1)]
+        is_single = rows.length <= 1 and not rows.is_packed
+        given = rows.values or [None] * width  # no row has NULL for its key
+        place = len(keys)
+        for column, constant in self._assigned:
+            if constant is not None:
+                entries.append(f"{column} = {constant.text}")
+                bound += constant.pick(values)
+                continue
+            entries.append(f"{column} = {'?' if is_single else cells[place]}")
+            bound += given[place : place + 1] if is_single else ()
+            place += 1
+        if is_single:
+            clauses = "WHERE " + " AND ".join(f"{key} = ?" for key in keys)
+        elif (
+            width > len(keys) or self._sets_unique
+        ):  # this form changes rows in the order of the table
+            terms = (f"{key} = {cell}" for key, cell in zip(keys, cells, strict=False))
+            clauses = f"FROM {rows.source} WHERE {' AND '.join(terms)}"
+        elif width == 1 and not rows.is_packed:
+            clauses = f"WHERE {keys[0]} IN ({', '.join('?' * rows.length)})"
+        else:
+            clauses = f"WHERE ({', '.join(keys)}) IN (SELECT {', '.join(cells)} FROM {rows.source})"
+        bound += given[: len(keys)] if is_single else given
+        changes = f" SET {', '.join(entries)}" if entries else ""
+        return f"{head.text}{changes} {clauses} {tail.text}", [*bound, *tail.pick(values)]
+
+    @cached_property
+    def _ends(self) -> tuple[Part, Part]:
+        """What the write of constants keeps before its rows, and after them."""
+        write, target = self._write, self._write.target
+        kept: list[tree.Node] = [*write.upserts] if isinstance(write, tree.Insert) else []
+        tail = [*map(self._part, kept)]
+        if (returning := write.returning) is not None:
+            kept.append(returning)
+            # SQLite names a result after its text, in which the placeholders change.
+            aliases = [
+                Edit(each.stop, each.stop, f" AS {quote_name(each.label)}")
+                for each in returning.columns
+                if isinstance(each, tree.ResultColumn)
+                and each.has(tree.Parameter)
+                and not each.alias
+            ]
+            tail.append(self._span(returning.start, returning.stop, aliases))
+        uses_common = any(relations_in(each) & _common(write) for each in kept)
+        start = write.with_.stop if write.with_ and not uses_common else 0
+        last = write.columns if isinstance(write, tree.Insert) else None
+        stop = (last or target.alias or target.name).stop
+        names = [Edit(stop - 1, stop - 1, f", {quote_name(each)}") for each in self._defaults]
+        return self._span(start, stop, names), _join(tail)
+
+
+class _Rows(NamedTuple):
+    """The rows of a write of constants."""
+
+    query: str  # with the columns column1, column2 and so on
+    values: list[Value]
+    length: int
+    is_packed: bool = False
+
+    @property
+    def source(self) -> str:
+        return f"({self.query}) AS {CONSTANT_ROWS}"
+
+
+def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
+    """Return the columns that find a row. Nodes may count rowids differently, so those are the last choice."""
+    required = {
+        fold(each.name) for each in table.columns if each.not_null or each is table.rowid_column
+    }
+    if not by_rowid and (keys := layouts_of(schema)[fold(table.name)].keys):
+        return next(filter(required.issuperset, keys), keys[0])
+    if table.rowid_name is None:
+        raise NeedsServer(f"the driver cannot tell the rows of {table.name} apart")
+    return [table.rowid_name]
+
+
+def _common(write: tree.Write) -> set[str]:
+    return {each.name.folded for each in write.with_.tables} if write.with_ else set()
+
+
+def _has_aggregate(node: tree.Node) -> bool:
+    return any(call.over or is_aggregate(call) for call in own_calls(node))
+
+
+def _needs_no_row(value: tree.Node) -> bool:
+    """Return whether the client's SQLite can compute an expression by itself."""
+    functions = {call.function for call in value.walk(tree.Call)}
+    uses_rows = value.has(tree.Reference) or has_subquery(value) or _has_aggregate(value)
+    return functions <= _DRAWN_FUNCTIONS and not (uses_rows or value.has(tree.Unknown))
+
+
+def _is_constant(value: tree.Expression) -> bool:
+    """Return whether an expression needs no row, no function and no collation."""
+    kinds = tree.Literal | tree.Parameter | tree.Unary | tree.Parentheses
+    return all(isinstance(each, kinds) for each in value.walk(tree.Node))
+
+
+def _free_columns(query: tree.Query) -> list[tuple[int, tree.ResultColumn]]:
+    """Return the results that decide nothing about the rows of a query, each after its place."""
+    select = query.select
+    if select is None or select.is_distinct or select.group:
+        return []
+    columns = [each for each in select.columns if isinstance(each, tree.ResultColumn)]
+    if len(columns) < len(select.columns) or any(each.has(tree.Literal) for each in query.order):
+        return []
+    used = {each.name.folded for each in query.walk(tree.Reference) if each.table is None}
+    return [
+        (place, each)
+        for place, each in enumerate(columns)
+        if each.alias is None or each.alias.folded not in used
+    ]
+
+
+def _passes_json(write: tree.Write, schema: Schema) -> bool:
+    """Return whether it may matter that SQLite marks a new value as JSON. A constant has no such mark."""
+    values: Sequence[tree.Node] = []
+    if not isinstance(write, tree.Delete):
+        values = write.assignments if isinstance(write, tree.Update) else [write.source]
+    if not any(
+        (isinstance(node, tree.Call) and node.function.startswith("json"))
+        or (isinstance(node, tree.Binary) and node.operator == "->")
+        for each in values
+        for node in each.walk(tree.Expression)
+    ):
+        return False
+    name = write.target.name.folded
+    users: list[tree.Node] = [*write.walk(tree.Returning), *write.walk(tree.Upsert)]
+    users += [each.definition for each in schema.triggers_on(name)]
+    users += [each.definition for each in filter(None, [schema.table(name)])]
+    calls = (call for each in users for call in each.walk(tree.Call))
+    return any(call.function.replace("jsonb", "json") in _NESTING for call in calls)
+
+
+def _sees_own_changes(
+    update: tree.Update, table: Table, schema: Schema, views: Sequence[View]
+) -> bool:
+    """Return whether a value of SET may depend on what the statement has done for an earlier row."""
+    values: list[tree.Node] = [e.value for e in update.assignments if not _is_constant(e.value)]
+    [own] = changes_of(update)
+    others = side_effects(schema, own)
+    triggers = (each for change in (own, *others) for each in schema.triggers_on(change.table))
+    if values and any(isinstance(each.definition, tree.Unknown) for each in triggers):
+        return True
+    queries: list[tree.Node] = [each for each in values if has_subquery(each)]
+    if update.with_ and any(relations_in(each) & _common(update) for each in queries):
+        queries.append(update.with_)
+    if views:
+        schema = replace(
+            schema, views={**schema.views, **{fold(each.name): each for each in views}}
+        )
+    queries += [view.definition for view in views_in(queries, schema)]
+    read = set[str]().union(*map(relations_in, queries))
+    # A virtual table may show the rows of any other.
+    if any(each and each.kind == "virtual" for each in map(schema.table, read)):
+        read |= {own.table}
+    for change in (own, *others):
+        if change.table in read and _may_read(queries, schema.table(change.table), change.columns):
+            return True
+    # A later row may have been changed, or another one may have taken its place.
+    key = {*ROWID_NAMES, *(fold(each.name) for each in table.primary_key)}
+    of_row = [each for each in values if each.has(tree.Reference)]
+    return bool(of_row) and (
+        (may_replace(schema, own) and own.may_set(key))
+        or any(
+            change.may_set(key) or _may_read(of_row, table, change.columns)
+            for change in others
+            if change.table == own.table and change.event != "DELETE"
+        )
+    )
+
+
+def _may_read(
+    nodes: Sequence[tree.Node], table: Table | None, columns: frozenset[str] | None
+) -> bool:
+    """Return whether SQL may read one of these columns of a table. None stands for new and deleted rows."""
+    if table is None or columns is None:
+        return True
+    for node in (each for root in nodes for each in root.walk(tree.Node)):
+        match node:
+            case tree.Star() | tree.In(among=tree.Table()) | tree.Unknown():
+                return True
+            case tree.Source(join=join) if "NATURAL" in join:
+                return True
+            case tree.Like(operator="MATCH"):
+                return True
+    changed = {*columns, *(fold(each.name) for each in table.columns if each.generated)}
+    rowid = {*ROWID_NAMES, fold(table.rowid_name or "")}
+    changed |= rowid if changed & rowid else set()
+    return any(changed & names_in(each) for each in nodes)

@@ -1,0 +1,109 @@
+"""Chains: transactions in a request without `?transaction`, each of which is applied completely or not at all.
+
+rqlite's own transaction is the whole request, and ends at the first error. That serves neither a group of writes,
+whose members must not fail each other, nor a write with foreign keys off or with recursive triggers, after which
+that setting has to be undone.
+
+The server tries every item of a chain. But an item may have several statements, and ends at the first that fails.
+So each item first takes a mark away, which the one before has set as its last step:
+
+    BEGIN IMMEDIATE; INSERT ...; SAVEPOINT s
+    RELEASE s; UPDATE ...; SAVEPOINT s
+    RELEASE s; COMMIT
+    ROLLBACK
+
+Each item keeps its own values, count and rowid. The ROLLBACK fails unless something else has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+from pyrqlite._protocol import foreign_keys_off
+from pyrqlite._protocol.endpoints import Endpoint
+from pyrqlite._protocol.messages import Item, Result
+
+
+class Chain(NamedTuple):
+    """A form of chains: the statements that set and take the mark, and the items around all transactions."""
+
+    begin: str
+    set_mark: str
+    take_mark: str
+    before: Sequence[Item] = ()
+    after: Sequence[Item] = ()
+
+    def items(self, transactions: Iterable[Sequence[Item]]) -> list[Item]:
+        """Return the request for these transactions. Their statements return no rows."""
+        # A statement may end with a comment. Else the line break must not be a part of it: an index stores that.
+        end = f";\n; {self.set_mark}"
+        chained = [*self.before]
+        for items in transactions:
+            start = self.begin
+            for each in items:
+                if isinstance(each, str):
+                    chained.append(f"{start}; {each}{end}")
+                else:
+                    chained.append([f"{start}; {each[0]}{end}", *each[1:]])
+                start = self.take_mark
+            chained += (f"{self.take_mark}; COMMIT", "ROLLBACK")
+        return [*chained, *self.after]
+
+    def split(self, results: list[Any], counts: Sequence[int]) -> list[list[Any]] | None:
+        """Return the results of transactions with so many items, with those of COMMIT; None if any is missing."""
+        parts, start = [], len(self.before)
+        for count in counts:
+            parts.append(results[start : start + count + 1])
+            start += count + 2
+        return parts if start + len(self.after) == len(results) else None
+
+    def around(self, results: list[Any]) -> list[Any]:
+        """Return the results, as JSON has them, of a chain whose one transaction has these."""
+        return [*[{}] * len(self.before), *results, *[{}] * (1 + len(self.after))]
+
+    def results(self, results: list[Result]) -> list[Result]:
+        """Return what rqlite's own transaction would have answered in place of a chain of one."""
+        *own, commit = results[len(self.before) : -1 - len(self.after)]
+        return until_error([*own[:-1], commit if commit.error and not own[-1].error else own[-1]])
+
+
+# At a savepoint a virtual table may write, as FTS5 does. The count of that replaces the count of the statement.
+PLAIN = Chain("BEGIN IMMEDIATE", "SAVEPOINT s", "RELEASE s")
+# This mark is a setting that means nothing without foreign keys, and ends with the transaction. Any table suits.
+_UNMARK = "PRAGMA defer_foreign_keys = OFF"
+KEYS_OFF = Chain(
+    f"; {_UNMARK}; BEGIN IMMEDIATE; {foreign_keys_off.ASSERT_OFF}",
+    "PRAGMA defer_foreign_keys = ON",
+    f"; {foreign_keys_off.FAIL} FROM pragma_defer_foreign_keys WHERE NOT defer_foreign_keys; {_UNMARK}",
+    foreign_keys_off.TURN_OFF,
+    foreign_keys_off.TURN_BACK,
+)
+# This mark is that triggers are not recursive. So they are while a statement runs, and stay so if it fails.
+_RECURSE, _END_RECURSION = "PRAGMA recursive_triggers = ON", "PRAGMA recursive_triggers = OFF"
+RECURSION_ON = f"{foreign_keys_off.AS_WRITE}; {_RECURSE}"
+RECURSION_OFF = f"{foreign_keys_off.AS_WRITE}; {_END_RECURSION}"
+_RECURSIVE = Chain(
+    f"; {_RECURSE}; BEGIN IMMEDIATE",
+    _END_RECURSION,
+    f"; {foreign_keys_off.FAIL} FROM pragma_recursive_triggers WHERE recursive_triggers; {_RECURSE}",
+    after=(RECURSION_OFF,),
+)
+_RECURSIVE_KEYS_OFF = _RECURSIVE._replace(
+    begin=f"{_RECURSIVE.begin}; {foreign_keys_off.ASSERT_OFF}",
+    before=KEYS_OFF.before,
+    after=(RECURSION_OFF, *KEYS_OFF.after),
+)
+
+
+def chain_of(endpoint: Endpoint) -> Chain | None:
+    """Return the chain that gives a transaction the settings of an endpoint; None if it has none."""
+    if endpoint.has_recursion:
+        return _RECURSIVE_KEYS_OFF if endpoint.has_keys_off else _RECURSIVE
+    return KEYS_OFF if endpoint.has_keys_off else None
+
+
+def until_error(results: list[Result]) -> list[Result]:
+    """Return the results at which one of rqlite's transactions would have ended."""
+    ends = (count for count, each in enumerate(results, 1) if each.error is not None)
+    return results[: next(ends, None)]

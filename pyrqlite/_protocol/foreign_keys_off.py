@@ -1,0 +1,80 @@
+"""How foreign keys are turned off for a transaction, on a server that enforces them.
+
+SQLite changes that setting only between transactions, and all clients write through one connection of each node. So
+the same entry of the Raft log has to turn it on again, also after an error. rqlite's own transactions end at an
+error. These requests have their own BEGIN instead (`_protocol/chained_transactions.py`), and the server tries every item of them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite.errors import InternalError
+
+# An item may have several statements, and ends at the first that fails.
+_FAILURE = "PRAGMA foreign_keys has failed"
+FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
+ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
+# It does nothing. rqlite runs all statements of an item only if the first is a write; and it compiles the first on
+# a connection for reads, where a PRAGMA would take effect. Its rewriter gives up at the empty statement.
+AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
+# A node may replay the entry after a start without -fk. There this view notes that they have to stay off.
+_WERE_OFF = "_pyrqlite_keys_were_off"
+TURN_OFF = (
+    f"{AS_WRITE}; {ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
+    f"{AS_WRITE}; PRAGMA foreign_keys = OFF",
+)
+# Each is an item of its own, after the end of the transaction: so no error before them keeps foreign keys off.
+TURN_BACK = (
+    f"{AS_WRITE}; {FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
+    f"DROP VIEW IF EXISTS {_WERE_OFF}",
+)
+# Items for before and after SQL that changes the setting itself. See `is_expected`.
+NOTE_SETTING = TURN_OFF[0]
+RESTORE_SETTING = (TURN_OFF[1], *TURN_BACK)
+# A path without $ is an error, whose message has the path.
+_FAIL_FOR_ROW = (
+    "SELECT json_extract('{}', "
+    "printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
+)
+_VIOLATION = re.compile("<<(a row of .*)>>")
+
+
+def is_expected(result: Result) -> bool:
+    """Return whether an item of NOTE_SETTING or RESTORE_SETTING has failed because it has nothing to do."""
+    return _FAILURE in (result.error or "")
+
+
+def check_keys(table: str = "") -> str:
+    """Return a query that fails if a row violates a foreign key. `table` is a literal; without it, all count."""
+    return f"{_FAIL_FOR_ROW} FROM pragma_foreign_key_check({table})"
+
+
+def raise_violation(text: str) -> None:
+    """Raise IntegrityError if this is the error of `check_keys`."""
+    if found := _VIOLATION.search(text):
+        error = statement_error("FOREIGN KEY constraint failed")
+        error.args = (f"{error}: {found[1]}",)
+        raise error from None
+
+
+def dry_run_request(items: Sequence[Item]) -> list[Item]:
+    """Return the request that runs statements and rolls them back. They may return rows."""
+    return [*TURN_OFF, ASSERT_OFF, *in_transaction(items), "ROLLBACK", *TURN_BACK]
+
+
+def in_transaction(items: Sequence[Item]) -> list[Item]:
+    """Return statements with a BEGIN before each. ROLLBACK has to follow."""
+    # An error may end the transaction. Then the next BEGIN succeeds, so no statement is ever outside of one.
+    return [each for item in items for each in ("BEGIN", item)]
+
+
+def dry_run_answer(answer: Answer) -> Answer:
+    """Return the results of the statements of a `dry_run_request`, also of those after an error."""
+    is_off, *results = answer.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
+    if is_off.error is not None:
+        raise InternalError(f"the server has not turned foreign keys off: {is_off.error}")
+    return Answer(results[1::2])

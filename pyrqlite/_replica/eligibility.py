@@ -1,0 +1,81 @@
+"""Decide whether the client's SQLite answers a query from a local file as the server's does."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.supported_sql import CLOCK_KEYWORDS, GUARDED_FUNCTIONS, check_alike
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.text_edits import Edit, splice
+
+_PATTERN_FUNCTIONS = words("glob like")
+_NAMES_PATTERN = re.compile(r"\b(glob|like)\W")
+# The file has to look at the values of each call of these.
+CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
+# Such tables differ between files that have the same rows.
+_INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
+
+
+def local_text(statement: Statement, schema: Schema) -> str:
+    """Return the text that gives the server's rows in a file with this schema. Raises NeedsServer."""
+    query = statement.tree
+    if not isinstance(query, tree.Query):
+        raise NeedsServer("the driver cannot read its syntax")
+    for node in _with_definitions(query, schema):
+        check_alike(node)
+        if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.Call)):
+            raise NeedsServer("it reads the clock")
+        if node is not query and any(True for _ in _matched(node)):
+            raise NeedsServer("a view or a generated column has a pattern")
+    # In apsw's build no pattern matches a blob. The server takes it for a text.
+    edits: list[Edit] = []
+    for each in _matched(query):
+        edits += Edit(each.start, each.start, "CAST("), Edit(each.stop, each.stop, " AS TEXT)")
+    if edits and any(_NAMES_PATTERN.search(name.folded) for name in query.walk(tree.Name)):
+        raise NeedsServer("it may name a column of a subquery by a text that the edits change")
+    return splice(statement.text, edits)
+
+
+def counts_table(statement: Statement) -> bool:
+    """Return whether a query may count all rows of a table. Nothing can interrupt that: it is one step."""
+    return any(
+        select.where is None and any(call.function == "count" for call in select.walk(tree.Call))
+        for select in statement.tree.walk(tree.Select)
+    )
+
+
+def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
+    """Yield a query, its views and its generated columns. Raises NeedsServer for a table that is not ordinary."""
+    waiting: list[tree.Node] = [query]
+    seen: set[str] = set()
+    while waiting:
+        yield (node := waiting.pop())
+        common = {each.name.folded for each in node.walk(tree.CommonTable)}
+        for each in node.walk(tree.Table):
+            name = each.name.folded
+            table, view = schema.tables.get(name), schema.views.get(name)
+            is_ordinary = table.kind == "table" if table else bool(view) or name in common
+            if not is_ordinary or each.arguments or name.startswith(_INTERNAL):
+                raise NeedsServer(f"{name} is not an ordinary table")
+            if name not in seen and (table or view):
+                seen.add(name)
+                if view:
+                    waiting.append(view.definition)
+                elif table and any(column.generated for column in table.columns):
+                    waiting += [*table.definition.walk(tree.Generated)] or [table.definition]
+
+
+def _matched(root: tree.Node) -> Iterator[tree.Node]:
+    """Yield the patterns of LIKE and GLOB, and the values that are matched against them."""
+    for node in root.walk(tree.Expression):
+        operands: Sequence[tree.Node] = ()
+        if isinstance(node, tree.Like):
+            operands = node.operand, node.pattern
+        elif isinstance(node, tree.Call) and node.function in _PATTERN_FUNCTIONS:
+            operands = node.arguments[:2]
+        yield from operands

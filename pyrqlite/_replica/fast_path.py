@@ -1,0 +1,59 @@
+"""Answer a query from a local file without a flow. To start and end one takes as long as the read."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pyrqlite._database.delivery import database_name
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._replica.optimistic_reads import read_waiting
+from pyrqlite._replica.replica_reads import read_local
+from pyrqlite._sql.parameters import Parameters, are_bound
+from pyrqlite._sql.statement import Query
+from pyrqlite.errors import ProgrammingError
+
+# To look at these runs no code of the program, so `execute` can do that again.
+_PLAIN = frozenset({tuple, list, dict, type(None)})
+
+
+def read_at_once(
+    session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
+) -> Outcome | None:
+    """Return what `execute` would; None if that has anything else to do, or to raise."""
+    local, transaction = session.database.local, session.transaction
+    if (
+        local is None
+        or local.file is None
+        or not (transaction is None or transaction.lets_reads_wait())
+    ):
+        return None
+    # A new query is planned in a flow, since a fork waits for that.
+    planned = local.file.queries.get(sql.strip(" \t\n;"))
+    if planned is None or planned.plan is None or not options.allows_local or options.queue:
+        return None
+    has_own = session.state.settings or (session.client and not session.client.is_empty)
+    if has_own or session.streams or session.interrupted_writes:
+        return None
+    names = session.cluster.names
+    if names is not None and (names is not session.names or names.has_moved or names.is_due()):
+        return None
+    if session.options.name is not None and database_name.needs_check(session):
+        return None
+    if type(parameters) not in _PLAIN:
+        return None
+    statement = planned.plan.statement
+    try:
+        values: Sequence[Any] = statement.placeholders.arrange(parameters)
+    except ProgrammingError:
+        return None
+    if not are_bound(values):
+        return None
+    query = Query(statement, statement, [*values])
+    if transaction is None:
+        if session.mode.autocommit or (transaction := session.for_statement(writes=False)) is None:
+            return read_local(session, local, query, options)
+        if not transaction.lets_reads_wait():
+            return None
+    return read_waiting(session, local, transaction.log, query, options)

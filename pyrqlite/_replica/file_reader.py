@@ -1,0 +1,489 @@
+"""The SQLite file of a node, read by other processes of its machine.
+
+rqlite allows that, but a careless reader gets wrong rows, or makes the node lose writes. So:
+
+    rule                                           without it
+    the connection may only read, and is not       it might change the file; an immutable file is read
+    `immutable`                                    without locks, and its rows are torn
+    the file is opened only while the node has     SQLite makes missing files as ours, and the node cannot
+    it open, and only by who could not block it    write any more
+    one connection for each file in a process      SQLite keeps one index of the WAL for a process: an old
+                                                   connection spoils it for new ones
+    closed before a fork                           the child would release the locks of its parent
+    after each read the files are still the same   a node that restarts replaces the index of the WAL, and an
+                                                   old connection returns wrong rows without an error
+    a read ends after 50 ms, in an event loop 5    while one runs, the node can make no snapshot
+    only what both SQLites do alike                versions of SQLite differ in what functions return
+
+A replica overrides `_read_state`, `times` and `_files`. Nothing else here uses the driver's tables.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._fork_safety import before_fork, with_lock
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.sandboxing.supported_sql import is_call_alike, reads_clock
+from pyrqlite._protocol.messages import Rows, parts_of
+from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, local_text
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
+from pyrqlite._sql.statement import Query, Statement
+from pyrqlite.errors import InterfaceError
+from pyrqlite.types import Value
+
+if TYPE_CHECKING:
+    import apsw  # it is large, so it is imported when a file is read
+
+T = TypeVar("T")
+# Names and declared types.
+Columns = list[tuple[str, str]]
+
+_MOST_SECONDS, _MOST_SECONDS_IN_LOOP = 0.05, 0.005
+_PAUSE_SECONDS = 0.05
+# For so long the nodes answer a query that took too long, or had values that only they can compute with.
+_SLOW_SECONDS = 10.0
+_MOST_PLANS = 2048
+# apsw compiles a statement again if so many others have run since, even the same one again and again.
+_KEPT_STATEMENTS = 512
+# How many steps of SQLite's machine run between two looks at the time.
+_STEPS = 2000
+
+
+class FileState(NamedTuple):
+    """Which state of which cluster a file shows."""
+
+    database: int  # its random number
+    time: int  # by the clock of the version table
+    schema_version: int  # as a node counts it
+
+
+_NO_STATE = FileState(0, 0, 0)
+
+
+@dataclass(slots=True)
+class FileQuery:
+    """A query as the file runs it. It is only for the `generation` of the file that it was made in."""
+
+    text: str
+    generation: int
+    columns: Columns
+    plan: ReadPlan | None = None  # of the program's query, by the schema of the file
+    counts_table: bool = False
+    paused_until: float = 0.0  # by monotonic()
+    # A transaction can make a step of it later: it needs no keys from the same snapshot.
+    may_wait: bool = False
+
+
+# A query and its values.
+FileRead = tuple[FileQuery, Sequence[Value]]
+
+
+@dataclass(slots=True)
+class FileAnswer:
+    """The rows of several queries, all from one snapshot."""
+
+    state: FileState
+    results: list[Rows]
+    steps: int  # about so many of SQLite's machine
+
+
+class NodeFile:
+    """The file of a node, and the one connection of this process to it."""
+
+    _lock: Any
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self._paths = os.fsencode(path), os.fsencode(f"{path}-shm")
+        self.users = 0
+        # How often it was opened or closed, and how many reads it has answered.
+        self.generation = self.answers = 0
+        # By their texts; None for those that it cannot answer. It changes under the lock, and is read without it.
+        self.queries: dict[str, FileQuery | None] = {}
+        self._connection: apsw.Connection | None = None
+        self._identity: tuple[int, ...] = ()
+        self._schema = Schema(0, False, {}, {}, {})
+        self._has_compiled = False
+        # The last state that was read, and SQLite's count of changes by then.
+        self._state, self._data_version = _NO_STATE, -1
+        self._retry_at = 0.0
+        # When the running read has to end; 0 before the first look at the time. And how often it has looked.
+        self._until, self._ticks = 0.0, 0
+        with_lock(self, NodeFile.close)  # it is still open if the fork has not run `_before_fork`
+
+    # Reads. Each returns None if a node has to answer.
+
+    def query_for(self, query: Query) -> FileQuery | None:
+        """Return the form in which the file runs a query of the program."""
+        if query.statement is not query.original or query.original.locks:
+            return None  # it has values or functions that only the server understands
+        found = self.queries.get(query.original.text) or self._run(
+            self._find_query, query.original, opens=True
+        )
+        if found is not None and found.paused_until and monotonic() < found.paused_until:
+            return None
+        return found
+
+    def read_of(self, text: str, values: Sequence[Value]) -> FileRead:
+        """Return a query of the driver for `read_together`."""
+        return FileQuery(text, self.generation, []), values
+
+    def read(
+        self, query: FileQuery, values: Sequence[Value], database: int, time: int
+    ) -> Rows | None:
+        """Return the rows of a query, if the file is of this database and has reached this time."""
+        return self._run(self._read, query, values, database, time)
+
+    def read_together(
+        self, reads: Sequence[FileRead], database: int, time: int
+    ) -> FileAnswer | None:
+        """Do the same for several queries, and tell the state that they show."""
+        return self._run(self._read_together, reads, database, time)
+
+    def state(self) -> FileState | None:
+        """Return the state that the file shows now."""
+        return self._run(self._look)
+
+    def version(self) -> tuple[int, int] | None:
+        """Return what is different after each commit. This opens the file."""
+        return self._run(
+            lambda connection: (
+                self.generation,
+                int(connection.execute("PRAGMA data_version").get),
+            ),
+            opens=True,
+        )
+
+    def times(self, names: Iterable[str]) -> dict[str, int] | None:
+        """Return the versions of these regions."""
+        query, values = self.read_of(*parts_of(version_table.times_of([*names])))
+        return self._run(lambda connection: dict(self._rows(connection, query, values)))
+
+    def _read_state(self, connection: apsw.Connection) -> FileState:
+        """Return the state of the file, by one query."""
+        database, time = connection.execute(version_table.DATABASE_AND_CLOCK).get
+        return FileState(database, time, self._schema.version)
+
+    def _look(self, connection: apsw.Connection) -> FileState:
+        self._state = self._read_state(connection)
+        self._data_version = connection.data_version()
+        return self._state
+
+    def _read(
+        self,
+        connection: apsw.Connection,
+        query: FileQuery,
+        values: Sequence[Value],
+        database: int,
+        time: int,
+    ) -> Rows | None:
+        state = self._state
+        if state.time < time or state.database != database:
+            state = self._look(connection)
+            if state.time < time or state.database != database:
+                return None
+        rows = self._rows(connection, query, values)
+        self.answers += 1
+        return rows
+
+    def _read_together(
+        self, connection: apsw.Connection, reads: Sequence[FileRead], database: int, time: int
+    ) -> FileAnswer | None:
+        results: list[Rows] | None
+        state, results = self._state, None
+        # Most reads find the file as it was, and that shows without a transaction and a query for the state.
+        if reads and state.time >= time and state.database == database:
+            results = []
+            for query, values in reads:
+                results.append(self._rows(connection, query, values))
+        if results is None or connection.data_version() != self._data_version:
+            connection.execute("BEGIN")
+            state, results = self._look(connection), None
+            if state.time >= time and state.database == database:
+                self._until = 0.0
+                results = [self._rows(connection, query, values) for query, values in reads]
+            connection.execute("COMMIT")
+        if results is None:
+            return None
+        self.answers += 1
+        return FileAnswer(state, results, self._ticks * _STEPS)
+
+    def _rows(self, connection: apsw.Connection, query: FileQuery, values: Sequence[Value]) -> Rows:
+        if query.generation != self.generation:
+            raise NeedsServer("another thread has opened the file again, perhaps with a new schema")
+        if query.counts_table:
+            self._is_late()
+        try:
+            rows: Rows = connection.execute(query.text, values).fetchall()
+        except Exception as error:
+            if isinstance(error, NeedsServer) or self._is_late():
+                query.paused_until = monotonic() + _SLOW_SECONDS
+            raise
+        if query.counts_table and self._is_late():
+            query.paused_until = monotonic() + _SLOW_SECONDS
+        return rows
+
+    def _is_late(self) -> bool:
+        """Return whether the running read has to end. Its time counts from the first call."""
+        now = monotonic()
+        self._until = self._until or now + _most_seconds()
+        return now > self._until
+
+    def _on_tick(self) -> bool:
+        self._ticks += 1
+        return self._is_late()
+
+    def _find_query(self, connection: apsw.Connection, statement: Statement) -> FileQuery | None:
+        self._check_schema(connection)  # a table that was missing may be there now
+        if statement.text not in self.queries:
+            if len(self.queries) >= _MOST_PLANS:
+                self.queries = {}
+            self.queries[statement.text] = None  # unless the next line succeeds
+            self.queries[statement.text] = FileQuery(
+                local_text(statement, self._schema),
+                self.generation,
+                _columns_of(connection, statement),
+                ReadPlan(statement, self._schema),
+                counts_table(statement),
+            )
+        return self.queries[statement.text]
+
+    # The connection
+
+    def _run(
+        self, work: Callable[..., T | None], *arguments: object, opens: bool = False
+    ) -> T | None:
+        """Return `work(connection, *arguments)`; None if there is no connection, or a query fails.
+
+        After any other error the file is closed, and not opened again for 50 ms.
+        """
+        lock = self._lock
+        if not (lock.acquire(False) or lock.acquire(timeout=_most_seconds())):
+            return None
+        try:
+            connection = self._connection
+            if connection is None:
+                if not opens or not self.users or monotonic() < self._retry_at:
+                    return None
+                connection = self._open()
+            self._until, self._ticks = 0.0, 0
+            try:
+                result = work(connection, *arguments)
+            except _errors_of_queries():  # the server has to say what is wrong
+                result, self._until = None, inf
+                if connection.in_transaction:
+                    connection.execute("ROLLBACK")
+            if self._has_compiled:
+                self._check_schema(connection)
+            if self._files() != self._identity:
+                raise OSError("the node was restarted")
+        except _errors_of_files() as error:
+            self._fail(error)
+            return None
+        except BaseException:  # an interrupt must not leave a transaction open
+            self.close()
+            raise
+        finally:
+            lock.release()
+        return result
+
+    def _fail(self, error: Exception) -> None:
+        self.close()
+        self._retry_at = monotonic() + _PAUSE_SECONDS
+
+    def _open(self) -> apsw.Connection:
+        import apsw
+
+        check_access(self.path)
+        self._identity = self._files()
+        os.stat(f"{self.path}-wal")
+        self._connection = connection = apsw.Connection(
+            self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=_KEPT_STATEMENTS
+        )
+        self.generation += 1
+        connection.execute("PRAGMA query_only = 1; BEGIN")
+        texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
+        connection.execute("COMMIT")
+        self._schema = schema_from_rows(texts, self._schema)
+        plain = apsw.Connection(":memory:")
+        for name in CHECKED_FUNCTIONS:
+            connection.create_scalar_function(name, partial(_call, plain, name), deterministic=True)
+        connection.set_progress_handler(self._on_tick, _STEPS)
+        connection.set_authorizer(self._on_compile)
+        return connection
+
+    def _on_compile(self, *_: object) -> int:
+        """Record that SQLite compiles a statement, as it does again after the schema has changed."""
+        self._has_compiled = True
+        return 0  # SQLITE_OK
+
+    def _check_schema(self, connection: apsw.Connection) -> None:
+        self._until = inf
+        if connection.execute("PRAGMA schema_version").get != self._schema.version:
+            raise OSError("the schema has changed, and perhaps the columns of the query")
+        self._has_compiled = False
+
+    def _files(self) -> tuple[int, ...]:
+        """Return what is different once the files were replaced."""
+        file, index = os.stat(self._paths[0]), os.stat(self._paths[1])
+        return file.st_dev, file.st_ino, index.st_ino
+
+    def close(self) -> None:
+        """Close the connection. The next read opens it again."""
+        with self._lock:
+            connection, self._connection = self._connection, None
+            self._state, self._data_version = _NO_STATE, -1
+            self.queries = {}
+            if connection is not None:
+                self.generation += 1
+                connection.close()
+
+
+def _errors_of_queries() -> tuple[type[Exception], ...]:
+    import apsw
+
+    errors = apsw.SQLError, apsw.InterruptError, apsw.MismatchError, apsw.TooBigError
+    return NeedsServer, UnicodeError, *errors
+
+
+def _errors_of_files() -> tuple[type[Exception], ...]:
+    import apsw
+
+    return apsw.Error, OSError, InterfaceError, UnicodeError
+
+
+def _most_seconds() -> float:
+    """Return for how long a read may keep this thread."""
+    if (asyncio := sys.modules.get("asyncio")) is not None:
+        with suppress(RuntimeError):
+            asyncio.get_running_loop()
+            return _MOST_SECONDS_IN_LOOP
+    return _MOST_SECONDS
+
+
+def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
+    """Return the result of a built-in function, which is hidden in the file. Raises NeedsServer."""
+    marks = ",".join("?" * len(arguments))
+    result = plain.execute(f'SELECT "{function}"({marks})', arguments).get
+    if reads_clock(function, arguments) or not is_call_alike(function, arguments, result):
+        raise NeedsServer(f"the server may have another result of {function}() for its values")
+    return result
+
+
+def _columns_of(connection: apsw.Connection, statement: Statement) -> Columns:
+    """Return the columns of a query, and do not run it."""
+    import apsw
+
+    columns: Columns = []
+
+    def take(cursor: apsw.Cursor, *_: object) -> bool:
+        columns.extend((name, (kind or "").lower()) for name, kind in cursor.get_description())
+        return False
+
+    cursor = connection.cursor()
+    cursor.exec_trace = take
+    with suppress(apsw.ExecTraceAbort):
+        cursor.execute(statement.text, [None] * statement.placeholders.count, can_cache=False)
+    return columns
+
+
+def check_access(path: str) -> None:
+    """Raise InterfaceError if this process could make files that the node cannot write to."""
+    if not hasattr(os, "geteuid"):
+        raise InterfaceError("local needs Linux, macOS or another Unix: leave the option out")
+    try:
+        owner = os.stat(path).st_uid
+    except OSError:
+        return  # the node may not be started yet
+    if os.geteuid() in (0, owner) or not os.access(
+        os.path.dirname(os.path.realpath(path)), os.W_OK
+    ):
+        return
+    raise InterfaceError(
+        f"local={path!r}: this process may write to the directory, but is not the owner of the file, so that it "
+        "could keep the node from writing: run it as the user of rqlited, or mount the directory read-only"
+    )
+
+
+# By their real paths.
+_files: dict[str, NodeFile] = {}
+
+
+def acquire(path: str, kind: type[NodeFile] = NodeFile) -> NodeFile:
+    """Return the file at a path: the same object for all users in this process."""
+    path = os.path.realpath(path)
+    file = _files.setdefault(path, kind(path))
+    with file._lock:
+        file.users += 1
+    return file
+
+
+def release(file: NodeFile) -> None:
+    """Give back a file of `acquire`. After the last user its connection is closed."""
+    with file._lock:
+        file.users -= 1
+        if not file.users:
+            file.close()
+
+
+def _close_files() -> list[Any]:
+    """Close the files for a fork, and return their locks, which keep them closed."""
+    files = [*_files.values()]
+    for file in files:
+        file._lock.acquire()
+        file.close()
+    return [file._lock for file in files]
+
+
+before_fork.append(_close_files)
+
+
+# A replica, as the reads of `local` see it.
+
+if TYPE_CHECKING:
+    import apsw
+
+# One row: the position in the log. The version table of a replica has only the clock and the database's number.
+POSITION = f"{INTERNAL_PREFIX}position"
+_STATE = (
+    f"SELECT clock.*, schema_version FROM ({version_table.DATABASE_AND_CLOCK}) AS clock, {POSITION}"
+)
+
+
+class ReplicaReader(NodeFile):
+    """The one connection of this process that reads a replica. The tables that it lacks are not in its schema."""
+
+    # A read has found damage. The follower takes it from here.
+    is_damaged = False
+
+    def times(self, names: Iterable[str]) -> None:
+        """Return None: a replica has no versions."""
+
+    def resume(self) -> None:
+        """Let the next read open the file, although an earlier one could not."""
+        self._retry_at = 0.0
+
+    def _read_state(self, connection: apsw.Connection) -> FileState:
+        return FileState(*connection.execute(_STATE).get)
+
+    def _files(self) -> tuple[int, ...]:
+        return ()  # the follower closes this connection before it calls another file fresh
+
+    def _fail(self, error: Exception) -> None:
+        import apsw
+
+        super()._fail(error)
+        if isinstance(error, (apsw.CorruptError, apsw.NotADBError)):
+            self.is_damaged = True

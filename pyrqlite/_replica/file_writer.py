@@ -1,0 +1,312 @@
+"""Write to a replica. Only the follower does that, while it has the lock.
+
+rule                                             without it
+triggers, foreign keys and CHECKs are off        what they have done at the leader happens twice
+all logged keys are deleted, then rows inserted  a row that has left its key stays
+one commit at the end of the log, with the       readers see half a transaction; a process that is killed
+position and the clock                           leaves rows of one position with another
+only the download's own schema tells which       changes between DDL and the renewal of triggers are lost
+tables are logged; all others are dropped
+a download is copied in by SQLite, not renamed   open readers keep the old file
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import apsw
+
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables.capture_triggers import LoggedTable, logged_tables
+from pyrqlite._feed.log_reader import LAST_ROW, Page, Position
+from pyrqlite._fork_safety import before_fork, with_lock
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._plan.conflicts.regions import ANYTHING
+from pyrqlite._replica.file_reader import POSITION
+from pyrqlite._replica.lock_file import make_private, open_private
+from pyrqlite._replica.offline_metadata import Answers
+from pyrqlite._replica.path_check import APPLICATION_ID, is_free
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
+
+_ORIGIN = f"{INTERNAL_PREFIX}origin"
+_POSITION_COLUMNS = ", ".join(Position._fields)
+_POSITION_MARKS = ", ".join("?" for _ in Position._fields)
+_BUSY_MILLISECONDS = 5000
+# A download leaves a WAL of its own size.
+_MOST_WAL_BYTES = 1 << 22
+_Writer = Callable[[LoggedTable, Sequence[str]], str]
+
+
+class OtherFileError(Exception):
+    """The path has a file that the driver must not overwrite. The message says what it is."""
+
+
+class CopyState(NamedTuple):
+    """Where in the log a copy is."""
+
+    position: Position
+    database: int  # its number
+    clock: int
+    download: int  # that of its `Origin`
+
+
+class Origin(NamedTuple):
+    """The download of a copy."""
+
+    download: int  # a random number
+    rows: int
+    addresses: Sequence[str]  # of the cluster
+    schema_texts: Sequence[str]  # what the leader would have answered to SCHEMA_QUERIES
+    answers: Answers
+    tables: Mapping[str, LoggedTable]  # all that the copy has, by their folded names
+
+
+class Copy:
+    """A SQLite file with the rows of the logged tables at one position of the log."""
+
+    def __init__(self, path: str) -> None:
+        self.connection = connection = apsw.Connection(path, apsw.SQLITE_OPEN_READWRITE)
+        connection.set_busy_timeout(_BUSY_MILLISECONDS)
+        connection.config(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, 0)
+        connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
+        # Readers open the file only while it has its WAL.
+        connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+        connection.execute("PRAGMA ignore_check_constraints = 1")
+
+    def state(self) -> CopyState | None:
+        """Return the state; None if the file has no download yet."""
+        query = f"SELECT * FROM {POSITION}, ({version_table.DATABASE_AND_CLOCK})"
+        try:
+            *position, download, database, clock = self.connection.execute(query).get
+        except apsw.SQLError:
+            return None
+        return CopyState(Position(*position), database, clock, download)
+
+    def origin(self) -> Origin:
+        """Return what was stored about the download."""
+        *fields, tables = json.loads(self.connection.execute(f"SELECT * FROM {_ORIGIN}").get)
+        logged = {name: LoggedTable(own[0], *map(tuple, own[1:])) for name, own in tables.items()}
+        return Origin._make([*fields, logged])
+
+    def prepare(
+        self, version: int, enforces_keys: bool, addresses: Collection[str], answers: Answers
+    ) -> bool:
+        """Make a replica of a download, whose schema has this version at the leader. False if it has no log."""
+        connection = self.connection
+        # After a crash the file is not used.
+        connection.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
+        texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
+        texts[1] = json.dumps([version, enforces_keys, *json.loads(texts[1])[2:]])
+        try:
+            position = Position.at_end(connection.execute(LAST_ROW).get, version)
+        except apsw.SQLError:
+            return False
+        logged = logged_tables(schema_from_rows(texts))
+        tables = {name: each for name, each in logged.items() if self._can_write(each)}
+        connection.execute("BEGIN")
+        self._drop_all_but({VERSIONS, *(each.name for each in tables.values())})
+        counts = (f"SELECT count(*) FROM {quote_name(each.name)}" for each in tables.values())
+        rows = sum(connection.execute(count).get for count in counts)
+        origin = Origin(secrets.randbits(63), rows, sorted(addresses), texts, answers, tables)
+        connection.execute(
+            f"DELETE FROM {VERSIONS} WHERE name NOT IN ('{ANYTHING}', '{version_table.DATABASE}');"
+            f"CREATE TABLE {POSITION} ({_POSITION_COLUMNS}, download);"
+            f"INSERT INTO {POSITION} VALUES ({_POSITION_MARKS}, ?);"
+            f"CREATE TABLE {_ORIGIN} AS SELECT ? AS origin;"
+            f"PRAGMA application_id = {APPLICATION_ID}; COMMIT",
+            (*position, origin.download, json.dumps(origin)),
+        )
+        return True
+
+    def _can_write(self, table: LoggedTable) -> bool:
+        """Return False if a table or its indexes need an extension of the server."""
+        marks = ["NULL"] * max(len(table.columns), len(table.key))
+        try:
+            for text in (_delete(table, marks), _insert(table, marks)):
+                self.connection.execute(f"EXPLAIN {text}").fetchall()
+        except apsw.SQLError:
+            return False
+        return True
+
+    def _drop_all_but(self, kept: Collection[str]) -> None:
+        connection = self.connection
+        # DROP TABLE needs the module of a virtual table, and this SQLite may lack it.
+        connection.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
+        connection.execute(
+            "PRAGMA writable_schema = ON;"
+            "DELETE FROM sqlite_schema WHERE type = 'trigger' OR (type = 'table' AND rootpage = 0);"
+            "PRAGMA writable_schema = RESET"
+        )
+        names = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'"
+        for (name,) in list[Any](connection.execute(names)):
+            if name not in kept:
+                connection.execute(f"DROP TABLE {quote_name(name)}")
+
+    def apply(self, page: Page, tables: Mapping[str, LoggedTable]) -> None:
+        """Apply a page of the log. Readers see it after the page that `is_end`."""
+        connection = self.connection
+        if not connection.in_transaction:
+            connection.execute("BEGIN IMMEDIATE")
+        for name, changes in page.changes.items():
+            table = tables[name]
+            self._run(_delete, table, [each.key for each in changes])
+            self._run(_insert, table, [each.row for each in changes if each.row is not None])
+        if page.is_end:
+            connection.execute(
+                f"REPLACE INTO {VERSIONS} VALUES ('{ANYTHING}', ?);"
+                f"UPDATE {POSITION} SET ({_POSITION_COLUMNS}) = ({_POSITION_MARKS}); COMMIT",
+                (page.clock, *page.position),
+            )
+
+    def _run(self, write: _Writer, table: LoggedTable, rows: Sequence[tuple[Any, ...]]) -> None:
+        """Run `_delete` or `_insert` for each row."""
+        if not rows:
+            return
+        try:
+            self.connection.executemany(write(table, ["?"] * len(rows[0])), rows)
+        except UnicodeEncodeError:  # a text is not UTF-8; both writes can be repeated
+            for row in rows:
+                marks = ["CAST(? AS TEXT)" if type(each) is str else "?" for each in row]
+                values = [
+                    each.encode(errors="surrogateescape") if type(each) is str else each
+                    for each in row
+                ]
+                self.connection.execute(write(table, marks), values)
+
+
+def _delete(table: LoggedTable, marks: Sequence[str]) -> str:
+    terms = zip(table.key, table.collations, marks, strict=False)
+    has_key = " AND ".join(
+        f"{quote_name(name)} COLLATE {quote_name(collation)} IS {mark}"
+        for name, collation, mark in terms
+    )
+    return f"DELETE FROM {quote_name(table.name)} WHERE {has_key}"
+
+
+def _insert(table: LoggedTable, marks: Sequence[str]) -> str:
+    # A row that it replaces has changed too, so a later page has its key.
+    columns, values = map(quote_name, table.columns), marks[: len(table.columns)]
+    return (
+        f"REPLACE INTO {quote_name(table.name)} ({', '.join(columns)}) VALUES ({', '.join(values)})"
+    )
+
+
+class ReplicaFile:
+    """The path of a replica, and the follower's connection to the file that it has now."""
+
+    _lock: Any
+
+    def __init__(self, path: str, on_other_file: Callable[[], None]) -> None:
+        """`on_other_file` is called before it opens a file that it has not had before."""
+        self.path = path
+        self._on_other_file = on_other_file
+        self._copy: Copy | None = None
+        # The inodes of the file, and of its WAL and the index of that.
+        self._inode: int | None = None
+        self._wal_inodes: list[int | None] = []
+        with_lock(self, ReplicaFile.close)  # it is still open if the fork has not run our hook
+
+    def open(self) -> Copy | None:
+        """Return the file; None if it is missing or empty. Raises OtherFileError, OSError or apsw.Error."""
+        found = is_free(self.path)
+        if not found:
+            self.close()
+            what = "is not a replica" if found is False else "is damaged, or is not a replica"
+            raise OtherFileError(f"{what}, so the driver does not overwrite it: move it away")
+        inode, *wal_inodes = self._inodes()
+        if inode != self._inode:
+            self.close()
+            self._inode = inode
+            self._on_other_file()
+        if self._copy is not None and wal_inodes != self._wal_inodes:
+            if None not in self._wal_inodes:
+                raise apsw.CorruptError("its WAL was deleted")
+            self.close()  # another process was just making the file
+        if self._copy is None and inode is not None and os.path.getsize(self.path):
+            for path in _files_of(self.path):
+                with suppress(FileNotFoundError):
+                    make_private(path)  # SQLite gives its other files the same mode
+            self._copy = Copy(self.path)
+            _open_files.add(self)
+            self._copy.connection.execute(
+                f"PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = {_MOST_WAL_BYTES}"
+            ).fetchall()
+            self._wal_inodes = self._inodes()[1:]
+        return self._copy
+
+    def _inodes(self) -> list[int | None]:
+        def inode_of(path: str) -> int | None:
+            with suppress(FileNotFoundError):
+                return os.stat(path).st_ino
+            return None
+
+        return [*map(inode_of, _files_of(self.path)[:3])]
+
+    def replace_by(self, download: Copy) -> None:
+        """Copy a download in. Readers keep their snapshot, and then see the new one."""
+        page_size = download.connection.pragma("page_size")
+        copy = self.open()
+        # SQLite cannot change the size of pages while the file has a WAL.
+        if copy is None or not copy.state() or copy.connection.pragma("page_size") != page_size:
+            copy = self._create(page_size)
+        with copy.connection.backup("main", download.connection, "main") as backup:
+            backup.step()
+        with suppress(apsw.BusyError):  # a later commit does it
+            copy.connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+    def _create(self, page_size: int) -> Copy:
+        self.remove()
+        os.close(open_private(self.path, os.O_EXCL))
+        connection = Copy(self.path).connection
+        try:
+            # The header says from the first byte on that the file is ours.
+            connection.execute(
+                f"PRAGMA page_size = {page_size}; PRAGMA application_id = {APPLICATION_ID};"
+                "PRAGMA journal_mode = WAL"
+            ).fetchall()
+        finally:
+            connection.close()
+        copy = self.open()
+        assert copy is not None
+        return copy
+
+    def remove(self) -> None:
+        """Delete the file if it is a replica. Other processes notice that in their next round."""
+        self.close()
+        self._inode = None
+        self._on_other_file()
+        if is_free(self.path):
+            for path in _files_of(self.path):
+                with suppress(FileNotFoundError):
+                    os.remove(path)
+
+    def close(self) -> None:
+        """Close the connection. That rolls back pages without the last one."""
+        copy, self._copy = self._copy, None
+        _open_files.discard(self)
+        if copy is not None:
+            copy.connection.close()
+
+
+def _files_of(path: str) -> list[str]:
+    return [path + suffix for suffix in ("", "-wal", "-shm", "-journal")]
+
+
+_open_files: set[ReplicaFile] = set()
+
+
+def _close_files() -> list[Any]:
+    """Close the files for a fork: SQLite in the child would believe that it has the locks of its parent."""
+    for file in [*_open_files]:
+        file.close()
+    return []
+
+
+before_fork.append(_close_files)

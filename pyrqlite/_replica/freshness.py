@@ -1,0 +1,297 @@
+"""The option `replica` of one database: what its readers and its follower tell each other."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from concurrent.futures import Future
+from time import monotonic
+from typing import Any
+
+from pyrqlite._fork_safety import with_lock
+from pyrqlite._logging import logger
+from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
+from pyrqlite._replica import file_reader
+from pyrqlite._replica.file_reader import NodeFile, ReplicaReader
+from pyrqlite._replica.lock_file import mark_write, read_marks
+from pyrqlite._replica.offline_metadata import StoredDatabase
+from pyrqlite.errors import Error, InterfaceError
+
+# The option `local` of one database: its file, and whether the clock that it has to reach is known.
+
+# For so long the file may lack what other clients have written.
+CLOCK_SECONDS = 1.0
+# Connections that differ in their user or in other options have one each.
+_in_use: set[FileFreshness] = set()
+
+
+class FileFreshness:
+    """How fresh a node's file has to be to answer reads, for the connections of one database.
+
+    The file answers reads once its clock has reached the latest time that this process knows: that of its own
+    writes, of every answer of the leader, and what the leader says when it is asked. While the file is in use, a
+    thread asks (`_replica/poller.py`). A read has to ask after each opening of the file (a node that has restarted
+    shows older rows for a while), and after a write whose time is not known.
+    """
+
+    _lock: Any
+
+    def __init__(self, path: str) -> None:
+        with_lock(self, FileFreshness.retire_poller)
+        self._path = path
+        self.file: NodeFile | None = None
+        # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
+        self.database = 0
+        self._unseen_writes = 0
+        self._asked_in = (0, 0)
+        # When the leader was last asked for its clock, by monotonic().
+        self.asked_at = self._valid_until = self._retry_at = 0.0
+        # A read has wanted the file since the poller has last looked.
+        self.is_used = False
+        # No leader answers, and reads at the level none take the file as it is. Only a replica allows that.
+        self.is_cut_off = False
+        self._has_poller = False
+        self.closed = threading.Event()
+        if path != "auto":
+            self.open(path)
+        _in_use.add(self)
+
+    def open(self, path: str) -> NodeFile:
+        """Use the file at this path. Raises InterfaceError if this process must not open it."""
+        file_reader.check_access(path)
+        with self._lock:  # several threads may have found it
+            if self.file is None:
+                self.file = file_reader.acquire(path)
+                self._retry_at = 0.0
+            return self.file
+
+    def close(self) -> None:
+        """Release the file."""
+        _in_use.discard(self)
+        self.closed.set()
+        if self.file is not None:
+            file_reader.release(self.file)
+
+    def claim_poller(self) -> bool:
+        """Return whether the caller has to start the thread that keeps the file fresh."""
+        with self._lock:
+            had_poller, self._has_poller = self._has_poller, True
+        return not had_poller
+
+    def retire_poller(self) -> None:
+        """Record that there is no such thread."""
+        self._has_poller = False
+
+    @property
+    def poll_seconds(self) -> float:
+        """The time from the start of one poll to that of the next. The rest of the second is for its answer."""
+        return 0.4 * CLOCK_SECONDS
+
+    @property
+    def state(self) -> tuple[int, int]:
+        """What changes when the leader has to be asked again."""
+        return (self.file.generation if self.file is not None else 0, self._unseen_writes)
+
+    def knows_clock(self) -> bool:
+        """Return whether the leader has been asked for its clock lately enough."""
+        return (
+            monotonic() < self._valid_until
+            and self.file is not None
+            and self._asked_in == (self.file.generation, self._unseen_writes)  # `state`, but faster
+        )
+
+    def needs_refresh(self, time: int) -> bool:
+        """Return whether a read that has to see this time should ask for something first."""
+        return not self.knows_clock()
+
+    @property
+    def is_same(self) -> bool:
+        """Whether nothing has happened since then that makes the latest known time too early."""
+        return self._asked_in == self.state
+
+    def record_clock(self, state: tuple[int, int], asked_at: float, database: int) -> None:
+        """Record that the leader was asked for its clock at this time by monotonic(), in this `state`."""
+        with self._lock:
+            if asked_at + CLOCK_SECONDS >= self._valid_until:  # else a later question was faster
+                self.database, self._asked_in = database, state
+                self.asked_at, self._valid_until = asked_at, asked_at + CLOCK_SECONDS
+            self._retry_at = 0.0
+
+    def expect(self, writes: frozenset[Region]) -> None:
+        """Record the regions of a write that this process is about to send. Only a replica has a use for them."""
+
+    def may_lack_writes(self, *, of_machine: bool) -> bool:
+        """Return whether a poll could bring writes: any, or those of this machine. A node's file needs none."""
+        return False
+
+    def record_write(self, *, knows_time: bool) -> None:
+        """Record that this process has written something. The other users of the file never know at what time."""
+        for each in [*_in_use]:
+            if each._path == self._path and not (knows_time and each is self):
+                with each._lock:
+                    each._unseen_writes += 1
+
+    def pause(self, seconds: float) -> None:
+        """Ask neither the leader nor for a file for so long, or until the present question is answered."""
+        self._retry_at = monotonic() + seconds
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether to ask later."""
+        return monotonic() < self._retry_at
+
+
+# Problems that follow from others, which tell more.
+IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
+
+
+class ReplicaFreshness(FileFreshness):
+    """How fresh a replica is. Readers never write to it: they ask the follower, and wait for its round."""
+
+    def __init__(self, path: str, capabilities: Capabilities) -> None:
+        """`path` is a real path, which `check_path` has accepted."""
+        self.path, self._capabilities = path, capabilities
+        super().__init__(path)
+        # The clock of the file at the follower's last look, and the latest one that a reader has asked for.
+        self.time = self.wanted_time = 0
+        # The same for the start of a poll, by monotonic().
+        self.wanted_poll = 0.0
+        # Why the nodes answer; None if a poll is all that the file may need.
+        self.problem: str | None = None
+        # A problem that only the user can solve. Reads raise it.
+        self.error: Error | None = None
+        # None unless the file is a replica of this cluster.
+        self.stored: StoredDatabase | None = None
+        # The follower has looked for that.
+        self.has_looked = False
+        # The latest own writes. The next poll asks for the rows of their tables at once.
+        self.write_sets: deque[frozenset[Region]] = deque(maxlen=100)
+        self._warned: set[str] = set()
+        self._forget_follower()
+        with_lock(self, ReplicaFreshness._forget_follower)
+
+    def _forget_follower(self) -> None:
+        self.wake = threading.Event()
+        self._has_poller = self.is_cut_off = False
+        # Readers wait for the round that runs, or for the next one.
+        self._round: Future[None] | None = None
+        self._next_round: Future[None] | None = None
+        self.problem = self.error = None
+
+    def open(self, path: str) -> ReplicaReader:
+        """Use the file at this path."""
+        file = file_reader.acquire(path, ReplicaReader)
+        if not isinstance(file, ReplicaReader):
+            file_reader.release(file)
+            raise InterfaceError(f"{path} is the file of `local`: give replica another path")
+        self.file = self.reader = file
+        return file
+
+    def close(self) -> None:
+        """Release the file, and end the follower."""
+        super().close()
+        self.wake.set()
+
+    def retire_poller(self) -> None:
+        """Record that there is no follower. The next read starts one, and waits for its first round."""
+        with self._lock:
+            self.begin_round()
+            self.report(None)
+            super().retire_poller()
+
+    @property
+    def state(self) -> tuple[int, int]:
+        """What changes when a poll has to be confirmed. No opening of a replica shows older rows."""
+        return (0, self._unseen_writes)
+
+    def knows_clock(self) -> bool:
+        """Return whether the last poll has begun lately enough."""
+        return monotonic() < self._valid_until and self._asked_in[1] == self._unseen_writes
+
+    def needs_refresh(self, time: int) -> bool:
+        """Return whether the file may be too old for a read that has to see this time."""
+        return not self.knows_clock() or self.time < time or self.problem is not None
+
+    def expect(self, writes: frozenset[Region]) -> None:
+        """Record the regions of a write that this process is about to send."""
+        self.write_sets.append(writes)
+
+    def record_write(self, *, knows_time: bool) -> None:
+        """Record that this process has written something, also for the others of the machine."""
+        super().record_write(knows_time=knows_time)
+        mark_write(self.path)
+
+    def may_lack_writes(self, *, of_machine: bool) -> bool:
+        """Return whether a poll could bring writes: any, or those of the processes of this machine."""
+        if not of_machine:
+            return True
+        polled, last = read_marks(self.path)
+        return polled != last
+
+    def ask(self, time: int, polled_after: float = 0.0) -> Future[None]:
+        """Ask for a file whose clock has reached this time, by a poll that began after that one by monotonic().
+
+        The future is done when the follower has tried.
+        """
+        with self._lock:
+            self.wanted_poll = max(self.wanted_poll, polled_after)
+            self.wanted_time = max(self.wanted_time, time)
+            if self._next_round is None:
+                self._next_round = Future()
+                self._next_round.set_running_or_notify_cancel()  # now no reader can cancel it
+            self.wake.set()
+            return self._next_round
+
+    def give_up(self, awaited: Future[None]) -> None:
+        """Let no reader wait until the follower reports, unless it has done that."""
+        with self._lock:
+            if not awaited.done() and self.problem is None:
+                self.problem = IS_LATE
+                self._set_cut_off(True)
+
+    def _set_cut_off(self, is_cut_off: bool) -> None:
+        if is_cut_off and self.stored is not None:
+            self.database = self.stored.number
+            if self._capabilities.sqlite_version is None and (
+                result := self.stored.result_of(CAPABILITIES_QUERY)
+            ):
+                self._capabilities.record_result(result)
+        self.is_cut_off = is_cut_off and self.stored is not None
+
+    def begin_round(self) -> int | None:
+        """Return the time that readers wait for; None if none waits."""
+        with self._lock:
+            self.wake.clear()
+            self._round, self._next_round = self._next_round, None
+            wanted, self.wanted_time = self.wanted_time, 0
+            return None if self._round is None else wanted
+
+    def report(
+        self, problem: str | None, error: Error | None = None, *, is_cut_off: bool = False
+    ) -> None:
+        """Record why the file cannot answer, or None if it can, and wake the readers."""
+        with self._lock:
+            self.problem, self.error = problem, error
+            self._set_cut_off(is_cut_off)
+            woken, self._round = [self._round], None
+            if problem is None:
+                self._warned.clear()
+            else:
+                woken.append(self._next_round)
+                self._next_round = None
+            for future in filter(None, woken):
+                future.set_result(None)
+
+    def warn(self) -> None:
+        """Log the problem, once until the file has answered again."""
+        with self._lock:
+            problem = self.problem
+            if problem is None:
+                return
+            kind = problem.partition(":")[0]  # the details differ from one attempt to the next
+            if kind in self._warned or (self._warned and kind in (IS_LATE, NEEDS_DOWNLOAD)):
+                return
+            self._warned.add(kind)
+        others = ", but at the level none they take it as it is" if self.is_cut_off else ""
+        logger.warning("the replica %s %s. Reads go to the nodes%s", self.path, problem, others)

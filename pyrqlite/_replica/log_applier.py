@@ -1,0 +1,305 @@
+"""Keep a replica up to date: poll the log, or download the database. Processes take turns.
+
+rule                                             without it
+a new schema, a reset or a lost position means   DDL would have to be applied, and the replica would differ
+a download
+a download is caught up before it is copied in   time goes back
+who finds the last poll late enough sends        each process polls
+nothing
+polls and downloads go to the leader             nodes count `schema_version` differently
+the pauses between downloads grow                frequent DDL means downloads without end
+a backlog of a tenth of all rows means a         it costs the leader more than a download
+download
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from math import inf
+from time import monotonic
+
+import apsw
+
+from pyrqlite._database.state.session import Session
+from pyrqlite._feed import log_reader
+from pyrqlite._feed.log_reader import LogReader, NewSchemaError
+from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._replica.download import download, temporary_path
+from pyrqlite._replica.file_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
+from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
+from pyrqlite._replica.lock_file import LockFile, Progress, read_marks
+from pyrqlite._replica.offline_metadata import StoredDatabase
+from pyrqlite._replica.replica_reads import leader_clock
+from pyrqlite._transport.sans_io import Flow, LocalFailure, Sleep, TransportError
+from pyrqlite.errors import (
+    AccessDeniedError,
+    Error,
+    InterfaceError,
+    PositionLostError,
+    ProgrammingError,
+)
+
+# From the start of one poll to that of the next. A leader may be far, and the file still less than a second old.
+POLL_SECONDS = 0.25
+# Between two rounds while the nodes answer.
+RETRY_SECONDS = 0.5
+# The pause after a download doubles, up to so many times its duration, or a second.
+_FIRST_PAUSE_SECONDS, _MOST_PAUSE_FACTOR = 0.1, 10
+# After so long without a download, the pauses begin anew.
+_QUIET_SECONDS = 10.0
+_LOOK_SECONDS = 0.05
+_NEW_DATABASE = -1
+_DAMAGE = (apsw.CorruptError, apsw.NotADBError)
+
+
+class Follower:
+    """The work of one process for a replica, in rounds. Each round ends with a report to the readers."""
+
+    def __init__(self, session: Session, replica: ReplicaFreshness) -> None:
+        self._session, self._replica = session, replica
+        self._file = ReplicaFile(replica.path, self._on_other_file)
+        self._lock_file = LockFile(replica.path)
+        # The number of the database; 0 if the leader has to be asked.
+        self._database = 0
+        # The readers' `state`, and when it was first seen. A poll has to be confirmed after that.
+        self._state: object = None
+        self._state_at = -inf
+        # A clock that a poll has not reached.
+        self._missed_time = 0
+        # The readers of this round need a poll that has begun after this time.
+        self._wanted_poll = 0.0
+        # That of the last write on this machine before the last poll of this process.
+        self._mark = b""
+        self._origin: Origin | None = None
+        self._reader: tuple[int, LogReader] | None = None
+
+    def close(self) -> None:
+        """Close the file."""
+        self._file.close()
+
+    def run_round(self) -> Flow[float]:
+        """Bring the file up to date, unless another process has. Return the seconds until the next round."""
+        replica = self._replica
+        wanted, state, began = replica.begin_round(), replica.state, monotonic()
+        self._wanted_poll = replica.wanted_poll
+        if state != self._state:
+            self._state, self._state_at = state, began
+        if not self._database:
+            self._look()  # first, since it is all that reads have if no node answers
+            yield from self._ask_leader()
+        if replica.problem is not None:
+            wanted = wanted or 0  # an earlier poll does not show that it is over
+        while not replica.closed.is_set():
+            progress = self._lock_file.read()
+            found = self._check(self._look())
+            if found is not None and self._is_enough(progress, found, began, wanted):
+                return self._publish(progress, found, state)
+            is_pausing = monotonic() < progress.downloaded_at + progress.pause
+            if not (progress.needs_download and is_pausing) and self._lock_file.try_lock():
+                try:
+                    if progress == self._lock_file.read():  # else another process was just done
+                        return (yield from self._update(progress, state, wanted or 0))
+                finally:
+                    self._lock_file.unlock()
+            elif progress.needs_download:
+                return self._wait_for_download()
+            else:
+                yield Sleep(min(0.001 + (monotonic() - began) / 20, _LOOK_SECONDS / 2))
+        return 0.0
+
+    def _ask_leader(self) -> Flow[None]:
+        try:
+            self._database, time = yield from leader_clock(self._session)
+        except ProgrammingError:  # it has no version table, until a download tracks its tables
+            self._database, time = _NEW_DATABASE, 0
+        self._session.database.clock.record(time)
+
+    def _look(self) -> CopyState | None:
+        """Return the state of the file; None if it is missing or damaged."""
+        replica, found = self._replica, None
+        try:
+            copy = self._file.open()
+            found = None if copy is None or replica.reader.is_damaged else copy.state()
+            if copy and found and not (self._origin and self._origin.download == found.download):
+                self._origin, replica.stored = copy.origin(), None
+        except _DAMAGE:
+            self._file.close()
+            replica.reader.is_damaged, found = True, None
+        if not (found and self._origin) or self._addresses().isdisjoint(self._origin.addresses):
+            replica.stored = None
+        elif replica.stored is None:
+            origin = self._origin
+            replica.stored = StoredDatabase(found.database, origin.schema_texts, origin.answers)
+        replica.has_looked = True
+        return found
+
+    def _on_other_file(self) -> None:
+        reader = self._replica.reader
+        reader.close()
+        reader.is_damaged = False
+
+    def _addresses(self) -> set[str]:
+        """Return what tells this cluster from others. Its number does not: a restore brings that of the backup."""
+        options, nodes = self._session.options, self._session.cluster.nodes
+        if options.is_embedded:
+            path = options.embedded_path
+            return {":memory:" if path is None else os.path.realpath(path)}
+        return {node.netloc for node in (*nodes.seeds, *nodes.known)}
+
+    def _check(self, found: CopyState | None) -> CopyState | None:
+        """Return the state if a poll may continue it. Raises InterfaceError for the replica of another cluster."""
+        if found and self._origin and self._replica.stored is None:
+            raise InterfaceError(
+                f"{self._replica.path} is the replica of another cluster, {', '.join(self._origin.addresses)}: "
+                "give replica another path. If that cluster has moved here, delete the file"
+            )
+        return found if found is not None and found.database == self._database else None
+
+    def _is_enough(
+        self, progress: Progress, found: CopyState, began: float, wanted: int | None
+    ) -> bool:
+        """Return whether the last poll serves this round. `wanted` is the time that readers wait for."""
+        if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
+            return False
+        # What no reader waits for can wait for the next poll.
+        if wanted is None:
+            return True
+        has_writes = found.clock >= wanted and progress.polled_at >= self._wanted_poll
+        return has_writes and progress.confirmed_at >= self._state_at
+
+    def _update(self, progress: Progress, state: tuple[int, int], wanted: int) -> Flow[float]:
+        """Poll or download, with the lock."""
+        # Only at this level does a poll show writes whose time is not known, also to other processes.
+        level = "weak" if progress.confirmed_at >= self._state_at else "linearizable"
+        found, copy = self._look(), None
+        if found is not None and found.database != self._database:  # after a restore
+            yield from self._ask_leader()
+        found, polled_at = self._check(found), None
+        if found is not None and not progress.needs_download and (copy := self._file.open()):
+            assert self._origin is not None
+            backlog = max(self._origin.rows // 10, log_reader.PAGE_ROWS)
+            polled_at = yield from self._catch_up(copy, found, level, backlog)
+        if polled_at is None:
+            self._lock_file.write(needs_download=True)
+            # A program that has just started waits for a small download. One that runs must not stall.
+            if self._replica.database or self._replica.stored:
+                self._wait_for_download()
+            if monotonic() >= progress.downloaded_at + progress.pause:
+                polled_at, level = (yield from self._download(progress)), "linearizable"
+        if polled_at is None or (found := self._check(self._look())) is None:
+            return self._wait_for_download()
+        confirmed_at = progress.confirmed_at if level == "weak" else polled_at
+        progress = self._lock_file.write(
+            polled_at=polled_at,
+            confirmed_at=confirmed_at,
+            needs_download=False,
+            polled_mark=self._mark,
+        )
+        self._missed_time = max(self._missed_time, wanted)
+        return self._publish(progress, found, state)
+
+    def _catch_up(
+        self, copy: Copy, found: CopyState, level: str, backlog: float = inf
+    ) -> Flow[float | None]:
+        """Apply the log up to its end. Return when its last page was asked for; None if that needs a download."""
+        if self._reader is None or self._reader[0] != found.download:
+            self._reader = found.download, LogReader(copy.origin().tables)
+        reader, position = self._reader[1], found.position
+        _, self._mark = read_marks(self._replica.path)
+        write_sets = self._replica.write_sets
+        if written := {each for _ in range(len(write_sets)) for each in write_sets.popleft()}:
+            reader.expect(name for name in reader.tables if Region.whole_table(name) in written)
+        while True:
+            asked_at = monotonic()
+            try:
+                page = yield from reader.read_page(self._session, position, level)
+            except (PositionLostError, NewSchemaError):
+                break
+            position = page.position
+            if page.resets or page.database != found.database:
+                break
+            if position.last - found.position.seq > backlog:
+                break
+            # A commit would empty the caches of all readers.
+            if (position, page.clock) != (found.position, found.clock):
+                copy.apply(page, reader.tables)
+            if page.is_end:
+                return asked_at
+        if copy.connection.in_transaction:
+            copy.connection.execute("ROLLBACK")
+        return None
+
+    def _download(self, progress: Progress) -> Flow[float | None]:
+        """Replace the content of the file. Return what `_catch_up` does."""
+        began = monotonic()
+        try:
+            if self._replica.reader.is_damaged:
+                self._file.remove()
+            yield from self._ask_leader()
+            with temporary_path(self._replica.path) as path:
+                copy = yield from download(self._session, path, self._addresses())
+                if copy is None:
+                    return None
+                with closing(copy.connection):
+                    found = copy.state()
+                    assert found is not None
+                    polled_at = yield from self._catch_up(copy, found, "linearizable")
+                    if polled_at is not None:
+                        self._file.replace_by(copy)
+                        self._database = found.database
+                    return polled_at
+        finally:
+            now = monotonic()
+            is_first = began > progress.downloaded_at + progress.pause + _QUIET_SECONDS
+            most = max(1.0, _MOST_PAUSE_FACTOR * (now - began))
+            pause = max(_FIRST_PAUSE_SECONDS, 0.0 if is_first else min(2 * progress.pause, most))
+            self._lock_file.write(downloaded_at=now, pause=pause)
+
+    def _wait_for_download(self) -> float:
+        self._database = 0  # so each round shows whether the leader answers
+        what = "is damaged" if self._replica.reader.is_damaged else "is missing or out of date"
+        self._replica.report(f"{NEEDS_DOWNLOAD}: it {what}")
+        return RETRY_SECONDS
+
+    def _publish(self, progress: Progress, found: CopyState, state: tuple[int, int]) -> float:
+        """Tell the readers how fresh the file is."""
+        replica = self._replica
+        replica.time = found.clock
+        replica.reader.resume()
+        if progress.confirmed_at >= self._state_at:
+            replica.record_clock(state, progress.polled_at, found.database)
+        # It is up to date, but looks older. To poll for each read would not help.
+        is_behind = found.clock < min(self._missed_time, self._session.database.clock.latest)
+        replica.report("looks old until the next write: a backup was loaded" if is_behind else None)
+        # The others have to get the lock too, however long a poll takes.
+        return max(progress.polled_at + POLL_SECONDS - monotonic(), _LOOK_SECONDS)
+
+    def fail(self, error: Exception) -> float:
+        """Tell the readers why a round has failed. Return the seconds until the next one."""
+        replica = self._replica
+        self._file.close()
+        if isinstance(error, apsw.ConnectionClosedError):
+            replica.report(None)  # by a fork; the nodes answer those who have waited
+            return 0.0
+        self._database, self._state = 0, None
+        if isinstance(error, AccessDeniedError):
+            denied = AccessDeniedError(
+                f"replica needs the permissions query, execute and backup. {error}"
+            )
+            vars(denied).update(vars(error))
+            replica.report(f"is not permitted: {error}", denied)
+        elif isinstance(error, InterfaceError):
+            replica.report(f"cannot be used: {error}", error)
+        elif isinstance(error, OtherFileError):
+            replica.stored = None
+            replica.report(str(error))
+        elif isinstance(error, _DAMAGE):
+            replica.reader.is_damaged = True
+            replica.report(f"is damaged: {error}")
+        elif isinstance(error, (OSError, LocalFailure, apsw.Error)):
+            replica.report(f"cannot be written: {error}")
+        else:
+            is_cut_off = isinstance(error, (Error, TransportError))
+            replica.report(f"is not up to date: {error}", is_cut_off=is_cut_off)
+        return RETRY_SECONDS

@@ -1,0 +1,229 @@
+"""Let a local file answer the reads and fetches of a transaction.
+
+    rule                                           without it
+    the clock of a file proves nothing: all its    a commit passes after a write that the clock does not count,
+    steps run again at the leader before a commit  after one that the file's node has refused, and after a restore
+    a file answers no probe, and chooses no key    a replica has neither the versions nor sqlite_sequence
+    the leader confirms an error, and answers      a key that was freed a moment ago is still taken, and a lock
+    all reads under a lock                         prevents no conflict
+
+In place of a probe, the file runs its earlier queries again. If they have the same rows, the time moves on.
+
+To make a step of a read takes longer than the read. So while a transaction only reads, that waits until another
+statement or the commit needs the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from pyrqlite._database.state.session import CallOptions, Outcome, Session, call_options
+from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.regions import ANYTHING, Region
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
+from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
+from pyrqlite._replica.freshness import FileFreshness
+from pyrqlite._replica.replica_reads import local_query, read_together, refresh_local
+from pyrqlite._sql.statement import Query
+from pyrqlite._transaction.log.digest import encode, size_of
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Step, repeated_rows
+from pyrqlite._transaction.log.version_probe import take_time
+from pyrqlite._transaction.workspace.predicate_queries import IN_PASSING
+from pyrqlite._transport.sans_io import Flow
+
+# To run more queries again takes longer than a probe at a near leader. So many steps or bytes count as one more.
+_MOST_QUERIES, _STEPS_OF_QUERY, _BYTES_OF_QUERY = 200, 500, 4096
+
+# A connection that only reads may never commit.
+_MOST_WAITING, _MOST_WAITING_BYTES = 20_000, 16 << 20
+
+
+def read_file(
+    session: Session,
+    log: Log,
+    plan: ReadPlan,
+    query: Query,
+    access: Access,
+    options: CallOptions,
+    *,
+    needs_one_time: bool,
+) -> Outcome | None:
+    """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
+    local = session.database.local
+    # The commit has to be able to run it again.
+    if plan.is_volatile or (plan.calls.all and not options.freeze) or ANYTHING in access.read_set:
+        return None
+    if local is None or local.file is None or not (planned := local_query(session, local, query)):
+        return None
+    reads: list[FileRead] = [(planned, query.values)]
+    if access.keys is not None:
+        reads.append(local.file.read_of(*parts_of(access.keys)))
+    elif not plan.calls.all:
+        planned.may_wait = True
+    # A transaction that writes often changes what it reads next, and then needs the whole row.
+    seed, cover = plan.seed, None
+    if log.writes and seed and seed.row is None and (cover := seed.scan.only_cover(query.values)):
+        text = seed.scan.layout.row_query(cover.columns, IN_PASSING.bytes)
+        reads.append(local.file.read_of(text, cover.values))
+    answer = ask_file(session, local, log, reads, options, needs_one_time=needs_one_time)
+    if answer is None:
+        return None
+    rows, keys = answer.results[0], answer.results[1] if access.keys is not None else []
+    if keys and log.writes and log.has_changed(access.with_keys(keys)):
+        return None
+    step = _add_step(session, log, plan, access, reads[0], rows, keys, answer.state.time)
+    if seed and seed.of_fetch and cover and (whole := answer.results[-1]):
+        log.add_seed(seed.of_fetch, query.values, whole, step, size_of(whole))
+    elif seed:
+        log.add_seed(seed, query.values, rows, step, step.size)
+    return Outcome(planned.columns, rows, len(rows))
+
+
+def read_waiting(
+    session: Session, local: FileFreshness, log: Log, query: Query, options: CallOptions
+) -> Outcome | None:
+    """Do the same, but let its step wait for `log_waiting`. The log `has_only_reads`, of any times."""
+    planned = local_query(session, local, query)
+    if planned is None or not planned.may_wait:
+        return None
+    read = planned, query.values
+    if (answer := read_together(session, local, (read,), options)) is None:
+        return None
+    (_, time, version), [rows] = answer.state, answer.results
+    used = log.schema
+    if version not in used.versions:
+        cache = session.database.schema_cache
+        if used.versions or not used.follow_cache(cache):
+            return None
+        if not used.base or (version != used.base.version and version not in cache.other_versions):
+            return None
+        used.add_version(version)
+    if log.add_waiting(read, rows, time) > _MOST_WAITING_BYTES:
+        log_waiting(session, log)
+    elif len(log.waiting) > _MOST_WAITING:
+        _merge_waiting(log)
+    return Outcome(planned.columns, rows, len(rows))
+
+
+def log_waiting(session: Session, log: Log) -> None:
+    """Make steps of the reads that wait."""
+    for read, rows, time in log.waiting:
+        plan = _plan_of(log, read[0])
+        access = plan.access_for([read[1]])
+        if access.keys is not None:  # nobody has asked for them
+            access = plan.access.wide
+        step = _add_step(session, log, plan, access, read, rows, [], time)
+        if plan.seed is not None:
+            log.add_seed(plan.seed, read[1], rows, step, step.size)
+        _remember(log, [read], [rows], 0)
+        session.database.clock.record(time)
+    log.forget_waiting()
+
+
+def find_one_time(session: Session, log: Log) -> None:
+    """Try to show without the leader that a transaction which has only read has one time."""
+    if log.waiting:
+        time = log.waiting[0][2]
+        if time == log.waiting[-1][2] and log.read_set.holds_at(time):
+            return
+        log_waiting(session, log)
+    local = session.database.local
+    if local is not None and log.file_reads is not None and not log.read_set.has_one_time:
+        ask_file(session, local, log, (), call_options(session.options), needs_one_time=True)
+
+
+def _merge_waiting(log: Log) -> None:
+    """Keep only the tables of very many reads."""
+    queries = {query.text: query for (query, _), _, _ in log.waiting}
+    accesses = [_plan_of(log, query).access.wide for query in queries.values()]
+    log.merge_waiting(frozenset[Region]().union(*(access.wide for access in accesses)))
+
+
+def _plan_of(log: Log, query: FileQuery) -> ReadPlan:
+    """Return the plan of a read that has waited, and let the transaction rest on its definitions."""
+    assert query.plan is not None
+    plan = ReadPlan.of(query.plan.statement, log.schema.base)
+    log.schema.use(plan.asserted_names, log.schema.base)
+    return plan
+
+
+def _add_step(
+    session: Session,
+    log: Log,
+    plan: ReadPlan,
+    access: Access,
+    read: FileRead,
+    rows: Rows,
+    keys: Rows,
+    time: int,
+) -> Step:
+    query, values = read
+    width = len(query.columns)
+    text = plan.repetition(width, not session.database.capabilities.has_exact_json_reals)
+    items = [item(text, values)] if access.keys is None else [access.keys, item(text, values)]
+    step = Step(plan.statement.text, access, items, partial(repeated_rows, width), rows, time)
+    step.is_ordered, step.is_ordinary, step.size = plan.is_ordered, plan.is_ordinary, size_of(rows)
+    log.add_read(step, keys)
+    return step
+
+
+def ask_file(
+    session: Session,
+    local: FileFreshness,
+    log: Log,
+    reads: Sequence[FileRead],
+    options: CallOptions,
+    *,
+    needs_one_time: bool,
+) -> FileAnswer | None:
+    """Return the rows of queries; None if a node has to answer.
+
+    If it `needs_one_time`, the file answers only if all earlier steps hold at its time.
+    """
+    answer = read_together(session, local, reads, options)
+    if answer is None:
+        return None
+    earlier = log.file_reads
+    if needs_one_time and not log.read_set.holds_at(answer.state.time):
+        if earlier is None:
+            return None
+        answer = read_together(session, local, [*reads, *earlier.reads], options)
+        if answer is None or encode(answer.results[len(reads) :]) != encode(earlier.results):
+            log.forget_file_reads()
+            return None
+        log.read_set.move_to(answer.state.time)
+        answer = FileAnswer(answer.state, answer.results[: len(reads)], 0)
+    _remember(log, reads, answer.results, answer.steps)
+    log.mark_follower_read()
+    take_time(session, log, answer.state.time, answer.state.schema_version, is_of_leader=False)
+    return answer
+
+
+def _remember(log: Log, reads: Sequence[FileRead], results: Sequence[Rows], steps: int) -> None:
+    """Keep queries to run them again, unless that would take too long."""
+    if (earlier := log.file_reads) is not None:
+        earlier.reads += reads
+        earlier.results += results
+        size = sum(map(size_of, results))
+        earlier.cost += len(reads) + steps // _STEPS_OF_QUERY + size // _BYTES_OF_QUERY
+        if earlier.cost > _MOST_QUERIES:
+            log.forget_file_reads()
+
+
+def fetch_from_file(
+    session: Session, local: FileFreshness, log: Log, fetches: Sequence[Item], options: CallOptions
+) -> Flow[tuple[int, list[Result]] | None]:
+    """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
+    if local.needs_refresh(session.database.clock.latest) or local.asked_at < session.polled_after:
+        yield from refresh_local(session, local, None, options)
+    if local.file is None:
+        return None
+    reads = [local.file.read_of(*parts_of(each)) for each in fetches]
+    answer = ask_file(session, local, log, reads, options, needs_one_time=True)
+    if answer is None:
+        return None
+    results = [Result(None, [], [*map(list, rows)], None, 0, None) for rows in answer.results]
+    return answer.state.time, results

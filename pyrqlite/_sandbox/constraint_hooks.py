@@ -1,0 +1,316 @@
+"""Triggers that tell the sandbox, while a write runs, which rows its constraints and triggers look at.
+
+SQLite has computed the new row by then, with defaults and conversions. For a unique column:
+
+    CREATE TRIGGER ... BEFORE INSERT ON user BEGIN SELECT _pyrqlite_need(7, new.email); END
+
+Hook 7 has a scan of `user` by `email`. The table's own triggers get such a call before each of their steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.column_values import Operand
+from pyrqlite._plan.binding.where_terms import compare_alike
+from pyrqlite._plan.conflicts.predicate import Layout
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.scans import Scan, Scans
+from pyrqlite._plan.sandboxing.supported_writes import (
+    PARTIAL_RESOLUTIONS,
+    check_write,
+    is_search_index,
+)
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.schema import INTERNAL_PREFIX, ForeignKey, Index, Schema, Table, Trigger
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.volatile_functions import Source, sources_of
+
+# The functions that the sandbox defines.
+NEED = f"{INTERNAL_PREFIX}need"  # (hook, arguments...)
+REFUSE = f"{INTERNAL_PREFIX}refuse"  # (reason)
+AUTOMATIC_KEY = f"{INTERNAL_PREFIX}automatic_key"  # (table)
+NEW_ROWID = f"{INTERNAL_PREFIX}new_rowid"  # (table, rowid)
+MAY_REPLACE = f"{INTERNAL_PREFIX}may_replace"  # ()
+# An implicit rowid from here on is of a new row. So it comes last, and no fetched row has it.
+FIRST_NEW_ROWID = 1 << 62
+
+
+class Hook(NamedTuple):
+    """The rows that are looked at where a trigger calls NEED."""
+
+    scans: Sequence[Scan]
+    is_check: bool  # they decide whether the write fails, but not what it writes
+
+
+class _Lookup(NamedTuple):
+    """A hook, and the columns of the written row that are its arguments."""
+
+    hook: Hook
+    columns: Sequence[str]
+    other_causes: Sequence[str] = ()  # an UPDATE of these columns needs it too
+
+
+class Hooks:
+    """Writes the triggers for the tables of a schema."""
+
+    def __init__(self, schema: Schema, layout: Callable[[str], Layout]) -> None:
+        self._schema, self._layout = schema, layout
+        self.all: list[Hook] = []  # by the numbers in the calls
+
+    def triggers(self, layout: Layout) -> list[str]:
+        """Return the DDL that prepares a table for writes. Raises NeedsServer if that is not possible."""
+        if any(sources_of(check) & Source.CLOCK for check in layout.table.checks):
+            # SQLite refuses date('now') there, but the date functions of the sandbox cannot tell.
+            raise NeedsServer(f"a CHECK of {layout.name} reads the clock")
+        statements = []
+        for trigger in layout.table.triggers:  # they fire in the reverse of this order
+            statements += [
+                f"DROP TRIGGER {quote_name(trigger.name)}",
+                self._hooked(trigger, layout),
+            ]
+        for number, (event, body) in enumerate(self._for_constraints(layout)):
+            name = _hook_name(layout, number)
+            statements.append(
+                f"CREATE TRIGGER {name} {event} ON {quote_name(layout.name)} BEGIN SELECT {body}; END"
+            )
+        return statements
+
+    def _call(self, hook: Hook, arguments: Iterable[str]) -> str:
+        self.all.append(hook)
+        return f"{NEED}({', '.join([str(len(self.all) - 1), *arguments])})"
+
+    # Constraints
+
+    def _for_constraints(self, layout: Layout) -> Iterator[tuple[str, str]]:
+        """Yield the event of each trigger, and what it selects."""
+        table, name = layout.table, quote_text(layout.name)
+        if rowid := layout.implicit_rowid:
+            call = f"{NEW_ROWID}({name}, new.{rowid})"
+            yield "AFTER INSERT", f"{call} WHERE new.{rowid} < {FIRST_NEW_ROWID}"
+        unique, parents = [*self.duplicates(layout)], [*self.parents(table)]
+        related = [*parents, *self.children(table)]
+        for hook, columns, other_causes in (*unique, *parents):
+            call = self._call(hook, (_new_value(table, column) for column in columns))
+            yield _before_update(table, [*columns, *other_causes]), call
+            if table.rowid_column in map(table.column, columns) and table.rowid_column:
+                # SQLite shows -1 for a key that it has not made yet.
+                key = quote_name(table.rowid_column.name)
+                call = f"iif(new.{key} = -1, {AUTOMATIC_KEY}({name}), {call})"
+            yield "BEFORE INSERT", call
+        # Without its old parent, SQLite would take a deleted child for one violation less.
+        for hook, columns, _ in related:
+            call = self._call(hook, (f"old.{quote_name(column)}" for column in columns))
+            yield "BEFORE DELETE", call
+            yield _before_update(table, columns), call
+        if related and unique:
+            body = self._for_replaced_rows(
+                layout, related, has_only_keys=len(unique) == len(layout.keys)
+            )
+            yield "BEFORE INSERT", body
+            yield "BEFORE UPDATE", body
+
+    def _for_replaced_rows(
+        self, layout: Layout, related: Sequence[_Lookup], *, has_only_keys: bool
+    ) -> str:
+        """REPLACE deletes the rows in its way without firing triggers, but with their foreign keys."""
+        if not has_only_keys:
+            return f"{_refusal('it replaces rows that have foreign keys')} WHERE {MAY_REPLACE}()"
+        calls = (self._call(hook, map(quote_name, columns)) for hook, columns, _ in related)
+        keys = (
+            " AND ".join(f"{name} = new.{name}" for name in map(quote_name, key))
+            for key in layout.keys
+        )
+        in_the_way = f"{quote_name(layout.name)} AS replaced WHERE ({' OR '.join(keys)})"
+        return f"{', '.join(calls)} FROM {in_the_way} AND {MAY_REPLACE}()"
+
+    def duplicates(self, layout: Layout) -> Iterator[_Lookup]:
+        """Yield the lookups for rows that have one of a new row's unique values."""
+        for key in layout.keys:
+            yield _Lookup(Hook([_scan_by(layout, key)], is_check=False), key)
+        for index in layout.table.unique_indexes:
+            if layout.key_of(index) is None:
+                yield _index_lookup(layout, index)
+
+    def parents(self, child: Table) -> Iterator[_Lookup]:
+        """Yield the lookups for the rows that a row refers to. The commit checks deferred keys."""
+        for key in child.foreign_keys if self._schema.enforces_foreign_keys else ():
+            if not key.is_deferred:
+                parent = self._layout(key.parent)
+                scan = _scan_by(parent, _parent_columns(key, parent.table))
+                # If an UPDATE changes any key, SQLite looks for a parent in the same table too.
+                others = self._key_columns(child) if key.parent == fold(child.name) else ()
+                yield _Lookup(Hook([scan], is_check=True), key.columns, others)
+
+    def _key_columns(self, table: Table) -> list[str]:
+        """Return the columns of a table's foreign keys, and those that foreign keys refer to."""
+        names = [name for key in table.foreign_keys for name in key.columns]
+        for _, key in self._schema.references.get(fold(table.name), ()):
+            names += [name.folded for name in key.parent_columns]
+        return [*names, *(fold(column.name) for column in table.primary_key)]
+
+    def children(self, parent: Table) -> Iterator[_Lookup]:
+        """Yield the lookups for the rows that refer to a row."""
+        if not self._schema.enforces_foreign_keys:
+            return
+        for name in dict(self._schema.references.get(fold(parent.name), ())):
+            child = self._layout(name)
+            for key in child.table.foreign_keys:
+                if key.parent == fold(parent.name) and (key.has_action or not key.is_deferred):
+                    yield _children_lookup(parent, child, key)
+
+    # The table's own triggers
+
+    def _hooked(self, trigger: Trigger, layout: Layout) -> str:
+        definition = trigger.definition
+        if isinstance(definition, tree.Unknown):
+            raise NeedsServer(f"the driver cannot read the trigger {trigger.name}")
+        edits = []
+        if (when := definition.when) is not None:
+            call, text = self._part(when, trigger, layout.table)
+            edits.append(Edit(when.start, when.stop, f"coalesce({call}, ({text or 'NULL'}))"))
+        for step in definition.body:
+            call, text = self._part(step, trigger, layout.table)
+            edits.append(Edit(step.start, step.stop, f"SELECT {call}; {text or 'SELECT NULL'}"))
+        return splice(trigger.sql, edits)
+
+    def _part(self, node: tree.Node, trigger: Trigger, table: Table) -> tuple[str, str | None]:
+        """Return the call to put before a part of a trigger, and its new text; None if it is left out."""
+        if isinstance(node, tree.Write) and is_search_index(
+            self._schema.table(node.target.name.folded)
+        ):
+            return "NULL", None  # the program sees nothing of it: all searches go to the server
+        try:
+            scans = Scans(node, trigger.sql, self._schema, self._layout, table)
+            if isinstance(node, tree.Write):
+                check_write(node, self._layout(node.target.name.folded), scans)
+            elif scans.depends_on_order:
+                raise NeedsServer("its effect may depend on the order of rows")
+        except NeedsServer as reason:
+            return _refusal(f"{reason}, in the trigger {trigger.name}"), None
+        edits = [
+            Edit(each.start - node.start, each.stop - node.start, _refusal("a trigger refuses it"))
+            for each in node.walk(tree.Raise)
+            if each.resolution in PARTIAL_RESOLUTIONS
+        ]
+        text = splice(trigger.sql[node.start : node.stop], edits)
+        return self._call(Hook(scans.all, is_check=False), scans.arguments), text
+
+
+def removal(layout: Layout, statements: Sequence[str]) -> Iterator[str]:
+    """Yield the DDL that undoes these statements of `Hooks.triggers`."""
+    own = layout.table.triggers
+    for trigger in own:
+        yield from (f"DROP TRIGGER {quote_name(trigger.name)}", trigger.sql)
+    for number in range(len(statements) - 2 * len(own)):
+        yield f"DROP TRIGGER {_hook_name(layout, number)}"
+
+
+def _hook_name(layout: Layout, number: int) -> str:
+    return quote_name(f"{INTERNAL_PREFIX}hook_{number}_{layout.name}")
+
+
+def can_make_keys(layout: Layout, *, is_new: bool) -> bool:
+    """Return whether an automatic key needs no more than the table's last row, or all rows if that `is_new`."""
+    table = layout.table
+    if any(layout.keys[0][0] in key.columns for key in table.foreign_keys):
+        return False  # no hook sees the key in time to ask for its parent
+    # Such a trigger runs after the hook, and may delete the last row.
+    writes_before = any(
+        isinstance(each, tree.CreateTrigger)
+        and each.timing != "AFTER"
+        and any(isinstance(step, tree.Write) for step in each.body)
+        for each in (trigger.definition for trigger in table.triggers if trigger.fires_on("INSERT"))
+    )
+    has_other_keys = any(
+        layout.keys[0][0] in table.depends_on(each) for each in table.unique_indexes
+    )
+    return is_new or not (table.autoincrement or writes_before or has_other_keys)
+
+
+def _refusal(reason: str) -> str:
+    return f"{REFUSE}({quote_text(reason)})"
+
+
+def _scan_by(layout: Layout, columns: Sequence[str]) -> Scan:
+    return Scan(layout, {name: [Operand(number)] for number, name in enumerate(columns, 1)})
+
+
+def _before_update(table: Table, columns: Sequence[str]) -> str:
+    if not columns or any(each.generated and fold(each.name) in columns for each in table.columns):
+        return "BEFORE UPDATE"
+    return f"BEFORE UPDATE OF {', '.join(map(quote_name, columns))}"
+
+
+def _new_value(table: Table, name: str) -> str:
+    column, value = table.column(name), f"new.{quote_name(name)}"
+    if column is not None and column.not_null and column.default is not None:
+        return f"coalesce({value}, {_refusal('a DEFAULT may replace its NULL')})"
+    return value
+
+
+def _parent_columns(key: ForeignKey, parent: Table) -> Sequence[str]:
+    columns = key.parent_columns or [fold(column.name) for column in parent.primary_key]
+    if len(columns) != len(key.columns) or not all(map(parent.column, columns)):
+        raise NeedsServer(f"a foreign key does not match {parent.name}")
+    return columns
+
+
+def _children_lookup(parent: Table, child: Layout, key: ForeignKey) -> _Lookup:
+    columns, scan = _parent_columns(key, parent), _scan_by(child, key.columns)
+    for name, parent_name in zip(key.columns, columns, strict=True):
+        own, other = child.table.column(name), parent.column(parent_name)
+        if not (own and other and compare_alike(child.table, own, parent, other)):
+            scan.terms.pop(name, None)
+    return _Lookup(Hook([scan], is_check=not key.has_action), columns)
+
+
+def _index_lookup(layout: Layout, index: Index) -> _Lookup:
+    """Return the lookup for a unique index with expressions, other collations or a WHERE."""
+    definition = index.definition
+    if isinstance(definition, tree.Unknown):
+        raise NeedsServer(f"the driver cannot read the index {index.name}")
+    columns = sorted(layout.table.depends_on(index))
+    numbers = {name: f"?{number}" for number, name in enumerate(columns, 1)}
+    conditions = []
+    for place, (name, collation) in enumerate(zip(index.columns, index.collations, strict=True)):
+        if name is not None:
+            stored, new = quote_name(name), numbers[fold(name)]
+        elif definition and _ignores_affinity(value := definition.columns[place].value):
+            edits = [
+                Edit(each.start - value.start, each.stop - value.start, numbers[each.name.folded])
+                for each in value.walk(tree.Reference)
+                if each.name.folded in numbers
+            ]
+            stored = index.sql[value.start : value.stop]
+            new = splice(stored, edits)
+        else:
+            continue
+        conditions.append(f"({stored}) COLLATE {quote_name(collation)} = ({new})")
+    if definition and definition.where:  # without it the server could not use the index
+        conditions.append(f"({index.sql[definition.where.start : definition.where.stop]})")
+    # SQLite counts the values by the highest number.
+    conditions += [f"{number} IS {number}" for number in [*numbers.values()][-1:]]
+    arguments = [Operand(number) for number in range(1, len(columns) + 1)]
+    scan = Scan(layout, {}, f"WHERE {' AND '.join(conditions) or 1}", arguments)
+    return _Lookup(Hook([scan], is_check=False), columns)
+
+
+def _ignores_affinity(expression: tree.Expression) -> bool:
+    """Return whether an expression compares nothing, and so is the same with parameters in place of columns."""
+    for each in expression.walk(tree.Expression):
+        match each:
+            case tree.Call("min" | "max" | "nullif") | tree.In() | tree.Between() | tree.Case():
+                return False
+            case tree.Binary(operator=operator) if operator not in (
+                "||",
+                "->",
+                "->>",
+                "+",
+                "-",
+                "*",
+            ):
+                return False
+    return True

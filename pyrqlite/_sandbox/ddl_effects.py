@@ -1,0 +1,84 @@
+"""Run DDL in the SQLite of a sandbox, and find out what it does to the rows of tables."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from typing import NamedTuple
+
+import apsw
+
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.supported_sql import is_alike_definition
+from pyrqlite._plan.sandboxing.supported_writes import keeps_rows
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.statement import Statement
+
+_TABLES = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'"
+
+
+class Effect(NamedTuple):
+    """What DDL has done to tables, by their folded names."""
+
+    used: Set[str] = frozenset()
+    made: Set[str] = frozenset()  # new ones, all of whose rows are here
+    stale: Set[str] = frozenset()  # gone, or only the server knows their rows now
+
+
+def run_ddl(
+    sqlite: apsw.Connection, statement: Statement, whole: Set[str], *, is_accepted: bool
+) -> Effect:
+    """Run DDL. `whole` are the tables all of whose rows are here. If it raises NeedsServer, nothing has changed.
+
+    On other tables it runs only if it `is_accepted` already: CREATE UNIQUE INDEX succeeds on a part of the rows.
+    """
+    node, before = statement.tree, _tables(sqlite)
+    try:
+        with sqlite:
+            names, is_indirect = _run_and_watch(sqlite, statement)
+            used = names & before
+            if isinstance(node, tree.CreateTableAs):  # SQLite does not report all reads
+                used |= names_in(node) & before
+            is_exact = used <= whole and not is_indirect and is_alike_definition(node)
+            if not (is_exact or is_accepted):
+                raise NeedsServer(
+                    "it changes the schema, and only the server can tell whether that succeeds"
+                )
+    except apsw.Error as error:
+        raise NeedsServer(str(error)) from None
+    if keeps_rows(node):
+        return Effect(used)
+    after = _tables(sqlite)
+    if is_exact and not isinstance(node, tree.CreateVirtualTable):
+        return Effect(used, after - before, before - after)
+    only_reads = isinstance(node, tree.Create)
+    return Effect(used, stale=(after ^ before) | (set() if only_reads else used))
+
+
+def _tables(sqlite: apsw.Connection) -> set[str]:
+    return {fold(str(name)) for (name,) in sqlite.execute(_TABLES)}
+
+
+def _run_and_watch(sqlite: apsw.Connection, statement: Statement) -> tuple[set[str], bool]:
+    """Return the names that SQLite reports for a statement, and whether a view or a trigger takes part."""
+    names: set[str] = set()
+    inside: set[str | None] = set()
+
+    def authorize(action: int, *reported: str | None) -> int:
+        inside.add(reported[3])
+        if action in (apsw.SQLITE_READ, apsw.SQLITE_UPDATE):
+            reported = reported[:1]  # the second is a column
+        # IF NOT EXISTS may name a table that is there.
+        if action not in (apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW):
+            names.update(fold(name) for name in reported[:2] if name)
+        return apsw.SQLITE_OK
+
+    sqlite.authorizer = authorize
+    try:
+        sqlite.execute(
+            statement.text, [None] * statement.placeholders.count, can_cache=False
+        ).fetchall()
+    finally:
+        sqlite.authorizer = None
+    return names, any(inside)

@@ -1,0 +1,58 @@
+"""What one run of a transaction's statement in a sandbox has found."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import apsw
+
+from pyrqlite._plan.conflicts.predicate import Cover
+from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan
+from pyrqlite.types import Value
+
+# The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
+ClockReadings = dict[tuple[Value, ...], Value]
+
+
+class Attempt:
+    """One run of a statement. If covers are `missing`, it was undone, and the other fields mean nothing."""
+
+    # These are rarely set.
+    error: apsw.ConstraintError | None = None
+    has_implicit_rowid = (
+        False  # its last new row has a rowid that is no column: the commit makes it
+    )
+    shows_next_key = False  # a new rowid of its target follows from the other rows
+    with_automatic_keys: frozenset[str] = frozenset()  # tables in which SQLite made a key
+    ticks = 0
+
+    def __init__(self, plan: SandboxPlan, reserved: range, readings: ClockReadings) -> None:
+        self.plan, self.readings = plan, readings
+        self.reserved = reserved  # keys of its target that no row has
+        self.missing: dict[Cover, None] = {}  # an ordered set
+        # The covers of the reserved keys that it has met.
+        self.free: dict[tuple[object, ...], None] = {}
+        self.rows: list[tuple[Any, ...]] = []
+        # The changed rows: of all runs, of the last one, and with those of triggers and foreign keys.
+        self.count = self.changes = self.total_changes = 0
+        self.rowid: int | None = None  # of the last row that it has inserted, if that is a column
+        self.read: set[str] = set()  # tables whose rows may be in what it shows or writes
+        self.checked: set[str] = set()  # tables that could only make it fail
+        self.refusal = ""  # why the server has to run it
+        self.new_rowids: list[tuple[str, int]] = []  # implicit ones, with their tables
+
+    @property
+    def columns(self) -> list[tuple[str, str]]:
+        """The names and declared types of its result."""
+        return self.plan.described[0] if self.plan.described else []
+
+    @property
+    def told(self) -> Sequence[tuple[Any, ...]]:
+        """All that the program learns, in the form of rows."""
+        if self.error is not None:
+            return [(str(self.error),)]
+        if self.plan.target is None:
+            return self.rows
+        total = self.total_changes if self.plan.counts_all else None
+        return [(self.count, self.changes, total, self.rowid, self.has_implicit_rowid), *self.rows]

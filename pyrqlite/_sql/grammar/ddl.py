@@ -1,0 +1,209 @@
+"""The rules for CREATE, DROP and ALTER."""
+
+from __future__ import annotations
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.grammar.dml import RESOLUTIONS, WriteRules
+
+_KINDS = ("TABLE", "INDEX", "VIEW", "TRIGGER")
+_TABLE_CONSTRAINTS = ("CONSTRAINT", "PRIMARY", "UNIQUE", "CHECK", "FOREIGN")
+
+# The fields of `tree.Create`.
+_Head = tuple[bool, str, bool, tree.ObjectName]
+
+
+class DefinitionRules(WriteRules):
+    """Reads DDL after its verb. The caller gives a statement its span."""
+
+    # SQLite applies DEFERRABLE to the latest foreign key of the table, wherever that is.
+    _latest_key: tree.ForeignKey | None = None
+
+    def create(self) -> tree.Create:
+        is_temporary = bool(self.accept("TEMP", "TEMPORARY"))
+        modifier, kind = self.accept("UNIQUE", "VIRTUAL"), self.expect(*_KINDS)
+        head = is_temporary, kind.lower(), self.phrase("IF", "NOT", "EXISTS"), self.object_name()
+        match modifier, kind:
+            case "", "TABLE":
+                return self._table_definition(head)
+            case "VIRTUAL", "TABLE":
+                self.expect("USING")
+                return tree.CreateVirtualTable(*head, self.name(), self.remaining_names())
+            case "" | "UNIQUE", "INDEX":
+                self.expect("ON")
+                table, terms = self.name(), self.enclosed(self.ordering_terms)
+                return tree.CreateIndex(*head, bool(modifier), table, terms, self.clause("WHERE"))
+            case "", "VIEW":
+                columns = self.optional_name_list()
+                self.expect("AS")
+                return tree.CreateView(*head, columns, self.query())
+            case "", "TRIGGER":
+                return self._trigger(head)
+        raise self.error()
+
+    def drop(self) -> tree.Drop:
+        kind = self.expect(*_KINDS).lower()
+        return tree.Drop(kind, self.phrase("IF", "EXISTS"), self.object_name())
+
+    def alter(self) -> tree.AlterTable:
+        self.expect("TABLE")
+        table, verb = self.object_name(), self.expect("RENAME", "ADD", "DROP", "ALTER")
+        if verb == "RENAME" and self.accept("TO"):
+            return tree.AlterTable(table, "RENAME TO", new=self.name())
+        if verb == "DROP" and self.accept("CONSTRAINT"):
+            return tree.AlterTable(table, "DROP CONSTRAINT", self.name())
+        if verb == "ADD" and self.peek() in _TABLE_CONSTRAINTS:
+            name = self.name() if self.accept("CONSTRAINT") else None
+            return tree.AlterTable(table, "ADD CONSTRAINT", name, self._table_constraint())
+        self.accept("COLUMN")
+        if verb == "ADD":
+            return tree.AlterTable(table, "ADD COLUMN", new=self._column())
+        column = self.name()
+        if verb == "DROP":
+            return tree.AlterTable(table, "DROP COLUMN", column)
+        if verb == "RENAME":
+            self.expect("TO")
+            return tree.AlterTable(table, "RENAME COLUMN", column, self.name())
+        action = f"{self.expect('SET', 'DROP')} {self.expect('NOT')} {self.expect('NULL')}"
+        self._on_conflict()
+        return tree.AlterTable(table, action, column)
+
+    def _trigger(self, head: _Head) -> tree.CreateTrigger:
+        timing = "INSTEAD OF" if self.phrase("INSTEAD", "OF") else self.accept("BEFORE", "AFTER")
+        event = self.expect("INSERT", "UPDATE", "DELETE")
+        columns = self.list_of(self.name) if self.accept("OF") else []
+        self.expect("ON")
+        table = self.object_name()
+        self.phrase("FOR", "EACH", "ROW")
+        when = self.clause("WHEN")
+        self.expect("BEGIN")
+        body: list[tree.Query | tree.Write] = []
+        while not (body and self.accept("END")):
+            body.append(self.query_or_write())
+            self.expect(";")
+        return tree.CreateTrigger(*head, timing or "BEFORE", event, columns, table, when, body)
+
+    # Tables
+
+    def _table_definition(self, head: _Head) -> tree.CreateTable | tree.CreateTableAs:
+        if self.accept("AS"):
+            return tree.CreateTableAs(*head, self.query())
+        self.expect("(")
+        columns, constraints = [self._column()], []
+        while self.accept(",") and self.peek() not in _TABLE_CONSTRAINTS:
+            columns.append(self._column())
+        while not self.accept(")"):
+            constraints.append(self._table_constraint())
+            self.accept(",")  # SQLite does not need it between constraints
+        self.accept(",")
+        options = self.list_of(self._table_option) if self.peek() else []
+        return tree.CreateTable(*head, columns, constraints, tuple(options))
+
+    def _table_option(self) -> str:
+        return "WITHOUT ROWID" if self.phrase("WITHOUT", "ROWID") else self.expect("STRICT")
+
+    def _column(self) -> tree.ColumnDefinition:
+        first, name, type_name = self.position, self.name(), self.type_name()
+        constraints = []
+        while self.peek() not in (",", ")", ""):
+            start = self.position
+            if self.accept("NULL"):  # it has no effect
+                self._on_conflict()
+            elif not self._deferrable():
+                constraints.append(self.span(start, self._column_constraint()))
+        return self.span(first, tree.ColumnDefinition(name, type_name, constraints))
+
+    def _column_constraint(self) -> tree.Constraint:
+        if self.phrase("PRIMARY", "KEY"):
+            is_descending = not self.accept("ASC") and bool(self.accept("DESC"))
+            resolution = self._on_conflict()
+            return tree.PrimaryKey(
+                [], resolution, bool(self.accept("AUTOINCREMENT")), is_descending
+            )
+        if self.phrase("NOT", "NULL"):
+            return tree.NotNull(self._on_conflict())
+        if self.phrase("GENERATED", "ALWAYS", "AS") or self.accept("AS"):
+            value = self.enclosed(self.expression)
+            return tree.Generated(value, self.accept("STORED", "VIRTUAL") == "STORED")
+        match self.accept("CONSTRAINT", "UNIQUE", "CHECK", "DEFAULT", "COLLATE"):
+            case "CONSTRAINT":
+                return tree.ConstraintName(self.name())
+            case "UNIQUE":
+                return tree.Unique([], self._on_conflict())
+            case "CHECK":
+                return tree.Check(self.enclosed(self.expression))
+            case "DEFAULT":
+                return tree.Default(self.default_value())
+            case "COLLATE":
+                return tree.Collation(self.name())
+        return self._references([])
+
+    def default_value(self) -> tree.Expression:
+        first, is_boolean = self.position, self.peek() in ("TRUE", "FALSE")
+        if self.peek() in ("CAST", "RAISE"):  # no expression can begin here, so they are names
+            return self.span(first, tree.Literal(self.name().text))
+        value = self.operand()
+        if isinstance(value, tree.Reference) and not is_boolean:
+            value = tree.Literal(value.name.text)
+        return self.span(first, value)
+
+    def _table_constraint(self) -> tree.Constraint:
+        first = self.position
+        constraint: tree.Constraint
+        match self.expect(*_TABLE_CONSTRAINTS):
+            case "CONSTRAINT":
+                constraint = tree.ConstraintName(self.name())
+            case "PRIMARY":
+                self.expect("KEY")
+                self.expect("(")
+                columns = self.ordering_terms()
+                is_autoincrement = bool(self.accept("AUTOINCREMENT"))
+                self.expect(")")
+                is_descending = any(term.direction == "DESC" for term in columns)
+                constraint = tree.PrimaryKey(
+                    columns, self._on_conflict(), is_autoincrement, is_descending
+                )
+            case "UNIQUE":
+                constraint = tree.Unique(self.enclosed(self.ordering_terms), self._on_conflict())
+            case "CHECK":
+                constraint = tree.Check(self.enclosed(self.expression))
+                self._on_conflict()  # SQLite ignores it
+            case _:
+                self.expect("KEY")
+                constraint = self._references(self.name_list().names)
+        return self.span(first, constraint)
+
+    def _on_conflict(self) -> str:
+        return self.expect(*RESOLUTIONS) if self.phrase("ON", "CONFLICT") else ""
+
+    # Foreign keys
+
+    def _references(self, columns: list[tree.Name]) -> tree.ForeignKey:
+        self.expect("REFERENCES")
+        parent = self.name()
+        parent_columns = self.name_list().names if self.peek() == "(" else []
+        actions = {"DELETE": "NO ACTION", "UPDATE": "NO ACTION"}
+        while word := self.accept("ON", "MATCH"):
+            if word == "MATCH":
+                self.name()  # SQLite ignores it, and ON INSERT too
+            else:
+                event = self.expect("DELETE", "UPDATE", "INSERT")
+                actions[event] = self._action()
+        key = tree.ForeignKey(columns, parent, parent_columns, actions["DELETE"], actions["UPDATE"])
+        self._latest_key = key
+        self._deferrable()
+        return key
+
+    def _action(self) -> str:
+        if self.accept("SET"):
+            return f"SET {self.expect('NULL', 'DEFAULT')}"
+        return "NO ACTION" if self.phrase("NO", "ACTION") else self.expect("CASCADE", "RESTRICT")
+
+    def _deferrable(self) -> bool:
+        """Read a DEFERRABLE clause, and return whether there is one."""
+        is_deferrable = bool(self.accept("DEFERRABLE"))
+        if not is_deferrable and not self.phrase("NOT", "DEFERRABLE"):
+            return False
+        initially = self.expect("DEFERRED", "IMMEDIATE") if self.accept("INITIALLY") else ""
+        if self._latest_key is not None:
+            self._latest_key.is_deferred = is_deferrable and initially == "DEFERRED"
+        return True

@@ -1,0 +1,97 @@
+"""LIKE that tells upper from lower case, as after `PRAGMA case_sensitive_like`, which would reach one connection of
+one node. GLOB does the same with other signs:
+
+    name LIKE 'a%'    becomes    name GLOB replace(replace(... 'a%', '%', '*'), '_', '?')
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite.errors import NotSupportedError
+
+# The signs of GLOB lose their meaning, then those of LIKE become signs of GLOB.
+_SIGNS = [("[", "[[]"), ("*", "[*]"), ("?", "[?]"), ("%", "*"), ("_", "?")]
+_LETTER = re.compile("[A-Za-z]")
+
+
+def with_case_sensitive_like(statement: Statement) -> Statement:
+    """Return the statement with GLOB in place of each LIKE."""
+    return _rewrite_cached(statement) if statement.recurs else _rewrite(statement)
+
+
+def depends_on_case(definition: tree.Node) -> bool:
+    """Return whether it has a LIKE whose pattern may have a letter. SQLite knows only the case of ASCII."""
+    for node in definition.walk(tree.Node):
+        match node:
+            case tree.Like(_, _, "LIKE", pattern) | tree.Call("like", arguments=[pattern, *_]):
+                if not isinstance(pattern, tree.Literal) or _LETTER.search(str(pattern.value)):
+                    return True
+            case tree.Unknown(_, names) if any(name.folded == "like" for name in names):
+                return True
+    return False
+
+
+def _rewrite(statement: Statement) -> Statement:
+    if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
+        return statement
+    edits = [edit for node in statement.tree.walk(tree.Node) for edit in _edits(node)]
+    return parse(splice(statement.text, edits)) if edits else statement
+
+
+_rewrite_cached = lru_cache(maxsize=1024)(_rewrite)
+
+
+def _edits(node: tree.Node) -> list[Edit]:
+    """Return the changes for one node, without those for the nodes inside it."""
+    match node:
+        case tree.Like(operand, is_negated, "LIKE", pattern, escape):
+            before, after = _around_pattern(escape)
+            operator = "NOT GLOB" if is_negated else "GLOB"
+            return [
+                Edit(operand.stop, pattern.start, f" {operator} {before}"),
+                Edit(pattern.stop, node.stop, after),
+            ]
+        case tree.Call("like", arguments=[pattern, operand, *rest]) if len(rest) < 2:
+            before, after = _around_pattern(rest[0] if rest else None)
+            return [
+                Edit(node.start, pattern.start, f" glob({before}"),
+                Edit(pattern.stop, operand.start, f"{after}, "),
+                Edit(operand.stop, node.stop, ")"),
+            ]
+        case tree.Unknown(reason, names) if any(name.folded == "like" for name in names):
+            raise NotSupportedError(
+                f"with PRAGMA case_sensitive_like the driver must rewrite LIKE, but cannot read this: {reason}"
+            )
+    return []
+
+
+def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
+    """Return the SQL before and after a pattern of LIKE that makes it one of GLOB."""
+    signs = [(quote_text(sign), quote_text(other)) for sign, other in _SIGNS]
+    match escape:
+        case tree.Literal(str(character)):
+            signs = _with_escape(character, signs)
+        case tree.Expression():
+            raise NotSupportedError(
+                "with PRAGMA case_sensitive_like, ESCAPE needs a text such as '\\': write it into the statement"
+            )
+    return "replace(" * len(signs), "".join(f", {sign}, {other})" for sign, other in signs)
+
+
+def _with_escape(escape: str, signs: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Return the replacements that also keep the signs after the escape character, by unused characters.
+
+    An escape character at the end has no effect. In SQLite such a pattern fits nothing.
+    """
+    kept = [
+        (quote_text(escape + sign), f"char({n})") for n, sign in enumerate((escape, "%", "_"), 1)
+    ]
+    alone = (quote_text(escape), "''")
+    back = [("char(2)", "'%'"), ("char(3)", "'_'")]
+    return [*kept, alone, ("char(1)", quote_text(escape)), *signs, *back]

@@ -1,0 +1,17 @@
+"""Turn the driver's own SQL, laid out for the reader, into the short text that is sent."""
+
+from __future__ import annotations
+
+from pyrqlite._sql.tokenizer import significant
+
+
+def one_line(sql: str) -> str:
+    """Return SQL without its comments, line breaks and indentation. Quoted names and texts stay as they are."""
+    pieces: list[str] = []
+    end = 0
+    for token in significant(sql):
+        if pieces and token.start > end and pieces[-1] != "(" and token.text != ")":
+            pieces.append(" ")
+        pieces.append(token.text)
+        end = token.end
+    return "".join(pieces)

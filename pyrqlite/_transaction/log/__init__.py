@@ -1,0 +1,1 @@
+"""What a transaction has read and written so far."""

@@ -1,0 +1,59 @@
+"""The writes of a migration that only its commit runs.
+
+Nobody has seen the result of such a copy. While no other statement looks at the copied rows, dry runs can leave it
+out, and the transaction does not depend on what it reads. So other clients may go on writing to the old table.
+"""
+
+from __future__ import annotations
+
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.keys.key_injection import SEQUENCES
+from pyrqlite._plan.plan import Plan
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import sees_writes, shows_schema
+from pyrqlite._transaction.log.steps import Write
+
+
+class DeferredCopies:
+    """The deferred writes of a transaction. It is true if there are any."""
+
+    def __init__(self) -> None:
+        self._writes: list[Write] = []
+        # The tables that lack rows in a dry run, under all names that they have had.
+        self._tables: set[str] = set()
+
+    def __bool__(self) -> bool:
+        return bool(self._writes)
+
+    def add(self, write: Write) -> None:
+        """Leave a write out of dry runs."""
+        write.is_deferred = True
+        self._writes.append(write)
+        self._tables |= write.access.written - {SEQUENCES}
+
+    def follow(self, plan: Plan) -> None:
+        """Take the next statement. If it may see the copied rows, dry runs copy them from now on."""
+        match plan.statement.tree:
+            case tree.AlterTable(old, "RENAME TO", new=tree.Name() as new):
+                if old.folded in self._tables:
+                    self._tables.add(new.folded)
+            case _ if self._may_see_rows(plan):
+                self.end()
+
+    def end(self) -> None:
+        """Let dry runs have all writes so far."""
+        for write in self._writes:
+            write.is_deferred = False
+        self._writes, self._tables = [], set()
+
+    def _may_see_rows(self, plan: Plan) -> bool:
+        node, access = plan.statement.tree, plan.access.wide
+        if isinstance(node, tree.Pragma):
+            return sees_writes(plan.statement) and not shows_schema(plan.statement)
+        if isinstance(node, tree.Definition):
+            return isinstance(node, tree.CreateTableAs)
+        return (
+            not access.has_known_tables
+            or not self._tables.isdisjoint(access.tables)
+            or SEQUENCES in names_in(node)
+        )

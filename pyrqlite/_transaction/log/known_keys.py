@@ -1,0 +1,91 @@
+"""What a transaction knows about the keys of its tables."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from pyrqlite._plan.conflicts.regions import BUCKET_MASK, EVERYTHING, Partition, Region
+from pyrqlite._plan.keys.max_key_changes import KeyChanges
+
+
+class GivenKeys(NamedTuple):
+    """The largest key that writes have given to each table, and the tables for which it is not known."""
+
+    largest: Mapping[str, int]
+    unknown: frozenset[str]
+
+
+class OwnKeys:
+    """The keys that the next new row of each table has to follow. Names of tables are folded."""
+
+    def __init__(self) -> None:
+        # The largest key that the writes have given.
+        self.largest: dict[str, int] = {}
+        # The last reserved key that it has taken. It was larger than all committed ones.
+        self.taken: dict[str, int] = {}
+        # Under the database lock: the key before SQLite's next one, as long as that is known.
+        self.last: dict[str, int] = {}
+        # Those of them with AUTOINCREMENT: rows that are deleted or skipped keep their keys.
+        self.sequences: set[str] = set()
+        # The program has seen sqlite_sequence, which a reservation would change.
+        self.has_read_sequences = False
+        # The tables in which a write has let the server find the key after all reserved ones.
+        self.after_reserved: set[str] = set()
+        # When the keys of each table were first looked at, by the clock of the version table.
+        self._times: dict[str, int] = {}
+        self._unknown: set[str] = set()
+        self._ever_unknown: set[str] = set()  # also by undone writes
+
+    def are_known(self, table: str) -> bool:
+        """Return whether no write may have given the table a key above `largest`."""
+        return self._unknown.isdisjoint((table, EVERYTHING))
+
+    def were_known(self, table: str) -> bool:
+        """Return whether that also holds for the writes that were undone."""
+        return self._ever_unknown.isdisjoint((table, EVERYTHING))
+
+    def first_look(self, table: str, now: int) -> int:
+        """Return when the keys of a table were first looked at. At the first call that is `now`."""
+        return self._times.setdefault(table, now)
+
+    def add_after_reserved(self, table: str) -> None:
+        """Record a write whose key the server finds after all reserved ones."""
+        self.after_reserved.add(table)
+
+    def add(self, changes: KeyChanges, write_set: frozenset[Region]) -> None:
+        """Record a write."""
+        self._unknown |= changes.unknown
+        self._ever_unknown |= changes.unknown
+        if (table := changes.table) is not None:
+            self.largest[table] = max(self.largest.get(table, 0), changes.largest)
+            if table in self.last:
+                self.last[table] = max(self.last[table], changes.largest)
+        if not self.last:
+            return
+        self.last = {
+            table: key
+            for table, key in self.last.items()
+            if changes.unknown.isdisjoint((table, EVERYTHING))
+            and (
+                table not in changes.reduced
+                or table in self.sequences
+                or write_set.isdisjoint(_regions_of(table, key))
+            )
+        }
+
+    def forget_last(self) -> None:
+        """Forget SQLite's next keys, since a writer without the lock has taken one."""
+        self.last = {}
+
+    def given(self) -> GivenKeys:
+        """Return what follows from the writes so far, for a savepoint."""
+        return GivenKeys({**self.largest}, frozenset(self._unknown))
+
+    def rollback_to(self, given: GivenKeys) -> None:
+        """Forget what follows from later writes, since they are undone."""
+        self.largest, self.last, self._unknown = {**given.largest}, {}, {*given.unknown}
+
+
+def _regions_of(table: str, key: int) -> tuple[Region, Region]:
+    return Region.unspecified_rows(table), Partition.by_key(table).region(key & BUCKET_MASK)

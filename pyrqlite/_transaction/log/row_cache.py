@@ -1,0 +1,89 @@
+"""Rows that plain reads have brought. With them "get, change, commit" needs no fetch."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from pyrqlite._plan.conflicts.predicate import Cover, Row
+from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._transaction.log.steps import Step
+
+# A connection that only reads may never commit.
+_MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
+
+
+@dataclass(slots=True)
+class SeedRows:
+    """The rows of a cover. They hold as long as the read that has brought them holds with its first time."""
+
+    rows: Sequence[Row]
+    read: Step
+    time: int
+
+
+# A seed, the values of its query, the rows that it has found, and their bytes.
+_SeedRead = tuple[Seed, Row, SeedRows, int]
+
+
+class Seeds:
+    """The latest reads of a transaction. They are not looked at before a write misses a cover."""
+
+    def __init__(self) -> None:
+        self._reads: deque[_SeedRead] = deque()
+        self._rows = self._bytes = 0  # of these reads
+        self._known: dict[Cover, SeedRows] = {}
+        self._known_bytes = 0
+        # For the key of a row that was read in part: the keys of all rows of that read.
+        self._siblings: dict[Cover, list[Cover]] = {}
+
+    def add(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
+        """Keep the rows of a query, which have about so many bytes."""
+        if size > _MOST_BYTES:
+            return
+        found = SeedRows(rows[:_MOST_ROWS], read, read.time)
+        self._reads.append((seed, values, found, size))
+        self._rows += len(found.rows) or 1
+        self._bytes += size
+        if self._bytes + self._known_bytes > _MOST_BYTES:
+            self._known, self._siblings, self._known_bytes = {}, {}, 0
+        while self._rows > _MOST_ROWS or self._bytes > _MOST_BYTES:
+            _, _, oldest, size = self._reads.popleft()
+            self._rows -= len(oldest.rows) or 1
+            self._bytes -= size
+
+    def get(self, cover: Cover) -> SeedRows | None:
+        """Return the rows of a cover, if a read has brought them."""
+        while self._reads:
+            self._index(*self._reads.popleft())
+        self._known_bytes += self._bytes
+        self._rows = self._bytes = 0
+        return self._known.get(cover)
+
+    def with_siblings(self, covers: Sequence[Cover]) -> Sequence[Cover]:
+        """Add, once, the rows that were read with these. A program that changes one often changes all."""
+        if not self._siblings:
+            return covers
+        found = [*covers]
+        for cover in covers:
+            for each in self._siblings.get(cover, ()):
+                self._siblings.pop(each, None)
+                found.append(each)
+        return found
+
+    def _index(self, seed: Seed, values: Row, found: SeedRows, _size: int) -> None:
+        layout = seed.scan.layout
+        if not found.rows:
+            if seed.is_only_by_key and (cover := seed.scan.only_cover(values)):
+                self._known[cover] = found
+        elif seed.row is not None:
+            for shown in found.rows:
+                row = tuple(seed.row(shown))
+                alone = SeedRows([row], found.read, found.time)
+                for cover in layout.covers_of(row):
+                    self._known[cover] = alone
+        elif seed.key is not None:
+            keys = map(tuple, map(seed.key, found.rows))
+            covers = [Cover(layout.name, layout.keys[0], key) for key in keys if None not in key]
+            self._siblings.update(dict.fromkeys(covers, covers))

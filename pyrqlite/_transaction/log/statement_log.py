@@ -1,0 +1,487 @@
+"""The log of a transaction: its steps in order, and the read set and write set that follow from them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pyrqlite._database.state.transaction_mode import Isolation
+from pyrqlite._plan.binding.used_tables import is_catalog
+from pyrqlite._plan.conflicts.predicate import Row
+from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS, ONLY_SCHEMA, Access
+from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.keys.key_injection import SEQUENCES
+from pyrqlite._plan.keys.max_key_changes import NO_CHANGES
+from pyrqlite._plan.plan import Plan
+from pyrqlite._plan.provisional_values import ColumnName, provisional_columns
+from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._protocol.messages import Item, Rows
+from pyrqlite._replica.file_reader import FileRead
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._transaction.log.deferred_copies import DeferredCopies
+from pyrqlite._transaction.log.digest import size_of
+from pyrqlite._transaction.log.known_keys import GivenKeys, OwnKeys
+from pyrqlite._transaction.log.read_set import ASSUMED, SHOWN, ReadSet
+from pyrqlite._transaction.log.row_cache import Seeds
+from pyrqlite._transaction.log.schema_snapshot import UsedSchema
+from pyrqlite._transaction.log.steps import NODE_ERRORS, SavepointStep, Step, Write
+from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingError
+
+# A connection that only reads may never commit. After so many statements only their regions are kept.
+_MOST_READ_ONLY_STEPS = 20_000
+# A larger result is replaced by its digest at once, unless it is in a file.
+_MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
+_SMALL_ROW, _BYTES_OF_ROW = 256, 100  # bytes
+_NO_REGIONS = frozenset[Region]()
+_SERIALIZABLE = Isolation.SERIALIZABLE
+
+
+class _Savepoint(NamedTuple):
+    """A savepoint, with what ROLLBACK TO returns to. The numbers are lengths."""
+
+    name: str  # folded
+    steps: int
+    writes: int
+    write_set: int
+    written_tables: frozenset[str]
+    last_ddl: Write | None
+    keys: GivenKeys
+    provisional: frozenset[ColumnName]
+
+
+@dataclass(slots=True)
+class FileReads:
+    """The queries that a local file has answered, their rows, and what it takes to run them again."""
+
+    reads: list[FileRead] = field(default_factory=list)
+    results: list[Rows] = field(default_factory=list)
+    cost: int = 0
+
+
+class Log:
+    """What a transaction has done. It sends nothing, and only its own methods change it.
+
+    The transaction is serializable if its `steps`, run in order at the moment of the commit, give what the program
+    was told. The other fields let the commit show that without running them.
+    """
+
+    def __init__(self, isolation: Isolation, *, has_file: bool = False) -> None:
+        self.isolation, self.is_serializable = isolation, isolation is _SERIALIZABLE
+        # There is something to apply or to validate.
+        self.has_used_data = False
+        # The statements of the program, also those that failed or were undone. It only grows, so the sandbox can
+        # follow it. At READ COMMITTED, plain reads promise nothing, and are left out.
+        self.steps: list[Step | SavepointStep] = []
+        # What the commit applies: the writes among the steps that were not undone.
+        self.writes: list[Write] = []
+        self.read_set = ReadSet()
+        self.schema = UsedSchema()
+        # The savepoints that are set, the innermost last.
+        self.savepoints: list[_Savepoint] = []
+        # The last of `writes` that is DDL, and whether there is one.
+        self.last_ddl: Write | None = None
+        self.changes_schema = False
+        # All steps were ordinary, also those that do not count any more.
+        self.is_ordinary = True
+        # A node or a file that may lack a write has answered a read.
+        self.has_read_follower = False
+        # All that the steps rest on, as long as a local file has given that, and it is little.
+        self.file_reads = FileReads() if has_file else None
+        # Reads of a local file that are no steps yet, each with its rows and its time; and their bytes.
+        self.waiting: list[tuple[FileRead, Rows, int]] = []
+        self._waiting_size = 0
+        # One of `writes` is neither DDL nor a write of rows.
+        self.has_pragma = False
+        # Whether all writes run with foreign keys off, and whether the commit then checks all of those.
+        self.has_keys_off = self.checks_keys = False
+        # Whether all writes run with recursive triggers.
+        self.has_recursion = False
+        self.seeds = Seeds()
+        self.deferred = DeferredCopies()
+        self.keys = OwnKeys()
+        # The columns into which triggers have stored values that the commit replaces.
+        self.provisional: frozenset[ColumnName] = frozenset()
+        # It stands for the reads that are not kept any more.
+        self.compacted: Step | None = None
+        # What `writes` change. The regions keep their order, so that a savepoint is a length.
+        self._write_set: dict[Region, None] = {}
+        self._written_tables: frozenset[str] = frozenset()
+        self._undone_set: set[Region] = set()  # what undone writes have changed
+        # The tables that writes use, also undone ones.
+        self._tables_of_writes: set[str] = set()
+        # The tables into which each run of the writes may store other values.
+        self._volatile_tables: set[str] = set()
+        # So many of `writes` have been part of a dry run.
+        self._followed_writes = 0
+        # The only step that may still have its rows.
+        self._unsealed: Step | None = None
+        self._has_results = self._keeps_all = False
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to apply, to validate or to roll back to."""
+        return not (self.has_used_data or self.savepoints)
+
+    @property
+    def has_only_reads(self) -> bool:
+        """Whether it has never had a write or a sandbox, and has no savepoint."""
+        return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
+
+    def without_statements(self) -> Log:
+        """Return a log with only the savepoints and settings of this one."""
+        log = Log(self.isolation, has_file=self.file_reads is not None)
+        if self.checks_keys:
+            log.check_keys_at_commit()
+        for savepoint in self.savepoints:
+            log.savepoint(savepoint.name)
+        return log
+
+    def turn_keys_off(self) -> None:
+        """Let all writes run with foreign keys off, also the earlier ones."""
+        self.has_keys_off = True
+
+    def turn_recursion_on(self) -> None:
+        """Let all writes run with recursive triggers, also the earlier ones."""
+        self.has_recursion = True
+
+    def check_keys_at_commit(self) -> None:
+        """Let the commit fail if any row violates a foreign key."""
+        self.checks_keys = True
+
+    def mark_follower_read(self) -> None:
+        """Record that another node than the leader may have answered a read."""
+        self.has_read_follower = True
+
+    def forget_file_reads(self) -> None:
+        """Record that a local file cannot show any more that all steps still hold."""
+        self.file_reads = None
+
+    def keep_all(self) -> None:
+        """Never drop a step: the sandbox follows them."""
+        self._keeps_all = True
+
+    # Steps
+
+    def add_read(self, step: Step, keys: Sequence[Row] = (), *, is_partial: bool = False) -> None:
+        """Append a read that the server has answered. See `add_result`."""
+        if self.changes_schema or not step.is_ordinary:
+            step.is_ordinary, self.is_ordinary = False, False
+        self.steps.append(step)
+        self.add_result(step, keys, is_wide=step.is_error, is_partial=is_partial)
+        if len(self.steps) > _MOST_READ_ONLY_STEPS:
+            self._compact()
+
+    def add_waiting(self, read: FileRead, rows: Rows, time: int) -> int:
+        """Keep a read of a local file, and return about how many bytes all that wait have."""
+        self.waiting.append((read, rows, time))
+        self._has_results = self.has_used_data = self.has_read_follower = True
+        self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
+        return self._waiting_size
+
+    def forget_waiting(self) -> None:
+        """Record that the reads that have waited are steps now."""
+        self.waiting, self._waiting_size = [], 0
+
+    def merge_waiting(self, regions: frozenset[Region]) -> None:
+        """Replace the reads that wait by these regions, and all steps by theirs."""
+        for _, _, time in (self.waiting[0], self.waiting[-1]):
+            self.read_set.add(Step("", NO_ACCESS, time=time), regions, SHOWN)
+        self._merge()
+        self.forget_waiting()
+        self.forget_file_reads()
+
+    def add_error(self, step: Step, error: DatabaseError) -> None:
+        """Append a statement that has failed on the server. The cause is the schema, or any row."""
+        if error.sqlite_errorname in NODE_ERRORS:
+            return
+        step.is_error = True
+        # If the local SQLite understands the statement, a trigger may have raised an error of this class.
+        if isinstance(error, ProgrammingError) and EVERYTHING in step.access.tables:
+            step.access = ONLY_SCHEMA
+        self.add_read(step)
+
+    def add_step(self, step: Step) -> None:
+        """Append a step whose regions the caller adds, such as a read or an error of the sandbox."""
+        self.steps.append(step)
+        self._has_results = self.has_used_data = True
+
+    def add_write(self, write: Write) -> None:
+        """Append a successful write."""
+        access = write.access
+        self.steps.append(write)
+        self._tables_of_writes |= access.tables
+        if write.read is not None:
+            self._followed_writes = len(self.writes)
+        if write.is_volatile or (
+            self._volatile_tables and write.is_dml and self.shows_volatile(access)
+        ):
+            self._volatile_tables |= access.written - {write.steady_table}
+        self.writes.append(write)
+        self.has_used_data = True
+        self.is_ordinary &= write.is_ordinary
+        if write.definition is not None:
+            self.last_ddl, self.changes_schema = write, True
+        elif not write.is_dml:
+            self.has_pragma = True
+        self._written_tables |= access.written
+        if write.key_changes is not NO_CHANGES:
+            self.keys.add(write.key_changes, access.write_set)
+        for region in access.write_set:
+            self._write_set[region] = None
+        if access.inserted is not None:
+            self._write_set[Region.unspecified_rows(access.inserted)] = None
+
+    def forget_reads(self, start: int) -> None:
+        """Let nothing rest on the steps from this place on. The program has not been told of them."""
+        for step in self.steps[start:]:
+            assert type(step) is Step
+            step.is_void = True
+
+    def assume(self, step: Step, regions: Collection[Region]) -> None:
+        """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
+        self.read_set.add(step, regions, ASSUMED)
+
+    def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
+        """Keep the rows of a plain read for the workspace. They have about so many bytes."""
+        self.seeds.add(seed, values, rows, read, size)
+
+    def forget_seeds(self) -> None:
+        """Drop the rows that were kept for the workspace."""
+        self.seeds = Seeds()
+
+    def defer(self, write: Write) -> None:
+        """Leave the next write out of dry runs."""
+        self.deferred.add(write)
+
+    def add_provisional(self, plan: Plan) -> None:
+        """Record where the last write, which had this plan, has stored provisional values."""
+        write = self.writes[-1]
+        has_read_no_clock = write.is_local and write.binding and not write.binding.readings
+        if self.provisional or (write.is_volatile and not has_read_no_clock):
+            self.provisional = provisional_columns(plan, self.provisional)
+
+    def shows_volatile(self, access: Access) -> bool:
+        """Return whether a statement after the writes may see values that differ in each run."""
+        if EVERYTHING in self._volatile_tables or not access.has_known_tables:
+            return bool(self._volatile_tables)
+        return not self._volatile_tables.isdisjoint(access.tables)
+
+    def returns_volatile(self, write: Write) -> bool:
+        """Return whether the RETURNING of the next write may differ in each run."""
+        if write.steady_table is not None:
+            return not self._volatile_tables.isdisjoint((EVERYTHING, write.steady_table))
+        return write.is_volatile or self.shows_volatile(write.access)
+
+    @property
+    def statements(self) -> list[Step]:
+        """The steps that use data before the commit."""
+        steps = (step for step in self.steps if isinstance(step, Step) and not step.is_void)
+        return [step for step in steps if not (isinstance(step, Write) and step.is_deferred)]
+
+    def in_order(self, wanted: Container[Step]) -> Iterator[Step | SavepointStep]:
+        """Yield what a dry run needs to run these steps again: they, the writes, and the savepoints."""
+        for step in self.steps:
+            if isinstance(step, SavepointStep):
+                yield step
+            elif isinstance(step, Write) and not step.is_void:
+                if step.rowid_step is not None and step.rowid_step in wanted:
+                    yield step.rowid_step
+                yield step
+            elif step in wanted:
+                yield step
+
+    def _compact(self) -> None:
+        """Replace very many reads by their regions. A change in those is then a conflict, without a comparison."""
+        if len(self.steps) <= _MOST_READ_ONLY_STEPS or self._tables_of_writes or self._keeps_all:
+            return
+        self._merge()
+
+    def _merge(self) -> None:
+        self.compacted = Step("", NO_ACCESS, is_repeatable=False)
+        self.read_set.merge(self.compacted)
+        names = [savepoint.name for savepoint in self.savepoints]
+        self.steps, self.savepoints, self.seeds = [], [], Seeds()
+        for name in names:
+            self.savepoint(name)
+
+    # The write set
+
+    @property
+    def dry_run_items(self) -> list[Item]:
+        """The statements of all writes, for a dry run."""
+        return [item for write in self.writes for item in write.dry_run_items]
+
+    @property
+    def write_set(self) -> frozenset[Region]:
+        """The regions that the writes change."""
+        return frozenset(self._write_set)
+
+    def has_changed(self, regions: frozenset[Region]) -> bool:
+        """Return whether the writes may change anything in these regions."""
+        if ANYTHING in regions or EVERYTHING in self._write_set:
+            return bool(self.writes)
+        return not self._write_set.keys().isdisjoint(regions)
+
+    # The read set
+
+    def add_result(
+        self,
+        step: Step,
+        keys: Sequence[Row] = (),
+        *,
+        is_wide: bool = False,
+        is_partial: bool = False,
+    ) -> None:
+        """Have the commit validate what the server has told about a step.
+
+        `keys` are the rows of the query `step.access.keys`. If it `is_wide`, it may depend on any row of its
+        tables, as errors do. If it `is_partial`, only the rows that the transaction has written must stay as they
+        were, as at READ COMMITTED.
+        """
+        self._keep_rows(step)
+        access, before = step.access, _NO_REGIONS
+        if step.follows_writes:
+            self._followed_writes = len(self.writes)
+            if not all(map(is_catalog, access.tables)):
+                # It may show what the writes have read, in what they have written.
+                before = before.union(
+                    *(each.access.read_set for each in self.writes if not each.is_deferred)
+                )
+            is_partial &= not access.wide <= before
+            is_wide |= self.changes_schema  # others do not note new indexes or columns
+        step.skips_writes = bool(self.writes) and not step.follows_writes
+        if is_partial:
+            regions, step.is_repeatable = before, False
+        elif is_wide:
+            regions = before | access.wide
+        else:
+            regions = access.with_keys(keys) if keys else access.read_set
+            regions = regions | before if before else regions
+        if access.keys is not None and (is_partial or is_wide):
+            step.access = access._replace(keys=None)
+        if step.follows_writes:
+            regions = regions.union(self._sequences_in(regions, access))
+        self._has_results = self.has_used_data = True
+        self.keys.has_read_sequences |= SEQUENCES in access.tables
+        self.read_set.add(step, regions, SHOWN)
+
+    def _keep_rows(self, step: Step) -> None:
+        """A digest takes as long as the read, and is seldom compared. So small rows and the latest wait for it."""
+        if type(step.told) is list and len(step.told) <= 1 and 0 < step.size <= _SMALL_ROW:
+            return
+        if self._unsealed is not None:
+            self._unsealed.seal()
+        self._unsealed = step
+        if type(step.told) is list and (
+            len(step.told) > _MOST_KEPT_ROWS or step.size > _MOST_KEPT_BYTES
+        ):
+            step.seal()
+
+    def _sequences_in(self, regions: frozenset[Region], access: Access) -> Iterator[Region]:
+        """A dry run that depends on a whole table of its writes may show the keys that SQLite has made for it."""
+        if (schema := self.schema.base) is None:
+            return
+        for name in self._tables_of_writes | access.written:
+            table = schema.tables.get(name)
+            follows = name in self.keys.after_reserved or (table and table.autoincrement)
+            if follows and Region.whole_table(name) in regions:
+                yield Region.sequence(name)
+
+    def add_keys(self, step: Step, keys: Sequence[Row]) -> None:
+        """Add the rows that a read has met when it ran again. Raises SerializationError if they are own ones."""
+        new = self.read_set.lacking(step, step.access.with_keys(keys))
+        if step.skips_writes and not (
+            self._write_set.keys().isdisjoint(new) and self._undone_set.isdisjoint(new)
+        ):
+            raise step.conflict()
+        if new:
+            self.read_set.add(step, new, SHOWN)
+
+    def asserted(self) -> dict[Region, int]:
+        """Return what must not be newer at the commit: the schema and the regions, each with its time."""
+        # Reads that are not kept could not be compared after a needless refusal.
+        regions = self.read_set.asserted(is_exact=self.compacted is not None)
+        if self.schema.latest is None:
+            return regions
+        return {SCHEMA: min(self.schema.time, regions.pop(SCHEMA, self.schema.time)), **regions}
+
+    # Savepoints
+
+    def savepoint(self, name: str) -> None:
+        """Set a savepoint."""
+        self.steps.append(SavepointStep("SAVEPOINT", name, len(self.savepoints)))
+        self.savepoints.append(
+            _Savepoint(
+                fold(name),
+                len(self.steps),
+                len(self.writes),
+                len(self._write_set),
+                self._written_tables,
+                self.last_ddl,
+                self.keys.given(),
+                self.provisional,
+            )
+        )
+
+    def has_savepoint(self, name: str) -> bool:
+        """Return whether there is a savepoint of this name."""
+        return any(savepoint.name == fold(name) for savepoint in self.savepoints)
+
+    def release(self, name: str) -> None:
+        """Remove a savepoint and those after it."""
+        depth = self._depth_of(name)
+        del self.savepoints[depth:]
+        self.steps.append(SavepointStep("RELEASE", name, depth))
+        self._compact()
+
+    def rollback_to(self, name: str) -> list[Step]:
+        """Undo the steps after a savepoint, which stays, and return them. It looks at no earlier one."""
+        depth = self._depth_of(name)
+        del self.savepoints[depth + 1 :]
+        savepoint = self.savepoints[depth]
+        undone = [step for step in self.steps[savepoint.steps :] if isinstance(step, Step)]
+        self._undo(undone, savepoint)
+        self.steps.append(SavepointStep("ROLLBACK TO", name, depth))
+        # The next ROLLBACK TO need not look at these steps again.
+        self.savepoints[depth] = savepoint._replace(steps=len(self.steps))
+        self._followed_writes = min(self._followed_writes, savepoint.writes)
+        if len(self.writes) > savepoint.writes:
+            del self.writes[savepoint.writes :]
+            while len(self._write_set) > savepoint.write_set:
+                self._undone_set.add(self._write_set.popitem()[0])
+            self._written_tables, self.last_ddl = savepoint.written_tables, savepoint.last_ddl
+            self.changes_schema = self.last_ddl is not None
+            self.has_used_data = self._has_results or bool(self.writes)
+            self.provisional = savepoint.provisional
+            self.keys.rollback_to(savepoint.keys)
+        return undone
+
+    def _undo(self, steps: Sequence[Step], savepoint: _Savepoint) -> None:
+        """Mark steps as undone. What the program has learned from them is still validated."""
+        kept = savepoint.written_tables
+        # At READ COMMITTED that holds only if a query may have shown rows that were written before the savepoint.
+        are_validated = self.is_serializable or any(
+            step.follows_writes and not step.access.write_set and kept & step.access.tables
+            for step in steps
+            if not step.is_void
+        )
+        # Nothing rests on these writes of a pipeline. They have never run, and might fail in a dry run.
+        for write in self.writes[max(savepoint.writes, self._followed_writes) :]:
+            write.is_void = not write.has_result
+        for step in steps:
+            if not are_validated:
+                step.is_void = True
+                if isinstance(step, Write) and step.rowid_step is not None:
+                    step.rowid_step.is_void = True
+            elif isinstance(step, Write) and step.read is not None and not step.is_undone:
+                # The program has learned, say, that a key was free. The commit does not run this write, and so
+                # would not fail if any row of its tables is now in the way.
+                self.add_result(step, is_wide=True)
+            step.is_undone = True
+
+    def _depth_of(self, name: str) -> int:
+        for depth in reversed(range(len(self.savepoints))):
+            if self.savepoints[depth].name == fold(name):
+                return depth
+        raise InvalidStatementError(f"no such savepoint: {name}")

@@ -1,0 +1,229 @@
+"""Steps: the statements that a transaction has run. Each has what the program was told, and how to run it again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence, Set
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from pyrqlite import _monotonic
+from pyrqlite._database.state.outcome import PendingRowid
+from pyrqlite._plan.conflicts.predicate import Cover, Row
+from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
+from pyrqlite._plan.effects.on_conflict import raised_resolutions, trigger_definitions
+from pyrqlite._plan.keys.max_key_changes import ANY_KEYS, KeyChanges
+from pyrqlite._plan.packing.packed_query import unpack_spooled
+from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan
+from pyrqlite._protocol.error_mapping import statement_error, trigger_error
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.log.digest import Digest, Told
+from pyrqlite.errors import DatabaseError, SerializationError
+from pyrqlite.types import Value
+
+# These errors say that the node is in trouble, not that another client has changed something.
+NODE_ERRORS = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_INTERRUPT", "SQLITE_BUSY", "SQLITE_CORRUPT")
+# A result of more bytes is never copied.
+LARGE_RESULT = 1 << 20
+# What a dry run has around statements that must leave nothing behind.
+BEGIN_UNDONE = "SAVEPOINT _pyrqlite_undone"
+END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
+
+
+def repeated_rows(width: int, results: Sequence[Result]) -> Told:
+    """Return the rows in the last of these results, which is that of a `ReadPlan.repetition`."""
+    return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
+
+
+@dataclass(slots=True, eq=False)
+class Binding:
+    """What the sandbox needs to run a step: a plan and its values."""
+
+    plan: SandboxPlan
+    rows: Sequence[Row]
+    reserved: range = range(0)  # the keys that the driver has put among the values
+    # The scale of the limits for fetches at which the sandbox could not run it. It tries again when they grow.
+    refused_at: int = 0
+    # The results of calls that read the clock, by function and arguments. Each run gets the same ones.
+    readings: dict[tuple[Value, ...], Value] = field(default_factory=dict)
+    # The tables that its last run has looked at.
+    tables: Set[str] = frozenset()
+
+
+@dataclass(slots=True, eq=False)
+class Step:
+    """A statement that has run. It is a read or a failed statement, unless it is a `Write`."""
+
+    # The program's SQL, for error messages.
+    statement: str
+    access: Access
+    # The statements that run it on the server, and the function that finds `told` in their results.
+    items: Sequence[Item] = ()
+    read: Callable[[Sequence[Result]], Told] | None = None
+    # What the program was told; None if there is nothing to compare. `seal` replaces rows by their digest.
+    told: Told | Digest | None = None
+    # When the server last gave this result, by the clock of the version table.
+    time: int = 0
+    # It has seen the writes before it. On the server, only a dry run can run it again.
+    follows_writes: bool = False
+    # There were writes before it, but none to its regions.
+    skips_writes: bool = False
+    binding: Binding | None = None
+    # The sandbox has given its result, and runs it again.
+    is_local: bool = False
+    is_ordered: bool = False
+    # About how many bytes its result has.
+    size: int = 0
+    # Another result proves a conflict. If not, as with a clock in it, it runs again only when a region is newer.
+    is_repeatable: bool = True
+    # Its regions can be relied on. Else the commit replays the transaction.
+    is_ordinary: bool = True
+    is_error: bool = False
+    # ROLLBACK TO has undone it. The commit does not apply it, but the program may have acted on its result.
+    is_undone: bool = False
+    # Nothing rests on it, so it never runs again.
+    is_void: bool = False
+    # When its result was last compared, by `_clock.now`.
+    seen_at: float = 0.0
+
+    def seal(self) -> Digest:
+        """Give up the rows, and return their digest."""
+        assert self.told is not None
+        if not isinstance(self.told, Digest):
+            lists_schema = "sqlite_master" in self.access.tables
+            self.told = Digest.of(
+                self.told, self.is_ordered, lists_schema, self.size > LARGE_RESULT
+            )
+        return self.told
+
+    def compare(self, results: Sequence[Result]) -> None:
+        """Raise SerializationError unless the results of `items` are what the program was told."""
+        if self.read is None:
+            return
+        try:
+            is_same = len(results) == len(self.items) and self.seal().matches(self.read(results))
+        except DatabaseError as error:
+            if error.sqlite_errorname in (*NODE_ERRORS, "SQLITE_TOOBIG"):
+                raise  # it says nothing about the rows, and another attempt would meet it too
+            is_same = False
+        if not is_same:
+            raise self.conflict()
+        self.seen_at = _monotonic.now()
+
+    def conflict(self) -> SerializationError:
+        """Return the error to raise if its result has changed."""
+        return SerializationError(
+            "another client has changed what this transaction has read: run the transaction again. "
+            f"The statement: {self.statement}",
+            self.statement,
+            self.access.wide if self.is_error and not self.is_local else self.access.read_set,
+        )
+
+
+@dataclass(slots=True, eq=False)
+class CoverStep(Step):
+    """The fetch of a cover. It is watched until something of it is shown."""
+
+    cover: Cover = Cover("")
+    rows: Sequence[Row] = ()  # on the server, without the writes of the transaction
+    regions: Set[Region] = frozenset()
+    is_shown: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Write(Step):
+    """A successful write, for one row or many. The commit applies its `items`."""
+
+    # The program knows its result. In a pipeline it does not.
+    has_result: bool = True
+    # The statement, if it is DDL.
+    definition: Statement | None = None
+    # It is an INSERT, REPLACE, UPDATE or DELETE.
+    is_dml: bool = False
+    # Returns the tables and columns that the sandbox does not know any more if only the server runs it.
+    changed: Callable[[], Mapping[str, frozenset[str] | None]] = dict
+    # The column, as table.column, that the driver has given values to.
+    own_key: str = ""
+    key_changes: KeyChanges = ANY_KEYS
+    # The schema that it was planned with, and the one after DDL, if that is known.
+    schema: Schema | None = None
+    schema_after: Schema | None = None
+    # The count that the program was told; -1 if there is none.
+    rowcount: int = -1
+    # The last rowid that SQLite has made for it in the sandbox. On the server it has to make the same.
+    local_key: int | None = None
+    # The rowid that SQLite makes for it, if its outcome had none; and the step that has found that.
+    rowid: PendingRowid | None = None
+    rowid_step: Step | None = None
+    # It may store a clock or a random number that is no constant.
+    is_volatile: bool = False
+    # Its target, if such values cannot get there.
+    steady_table: str | None = None
+    # Only the commit runs it: see `_transaction/log/deferred_copies.py`.
+    is_deferred: bool = False
+    # It is DDL after such a write, so only the commit finds the rows that violate it.
+    has_missed_rows: bool = False
+
+    @property
+    def dry_run_items(self) -> Sequence[Item]:
+        """What a dry run has in the places of `items`."""
+        return ["SELECT 1"] * len(self.items) if self.is_deferred else self.items
+
+    @property
+    def changes_schema(self) -> bool:
+        """Whether it is DDL."""
+        return self.definition is not None
+
+    @property
+    def has_known_tables(self) -> bool:
+        """Whether the tables that it writes are known."""
+        return EVERYTHING not in self.access.written
+
+    def check(self, results: Sequence[Result], *, is_doubted: bool = False) -> None:
+        """Raise an error if it has failed in a dry run, or has another result than the program was told."""
+        for result in results:
+            if result.error is not None:
+                raise self.failure(result.error)
+        if self.read is not None:
+            if self.is_repeatable or is_doubted:
+                self.compare(results)
+        elif len(results) == 1 and self.rowcount not in (-1, results[0].rows_affected):
+            raise self.conflict()
+        if self.local_key is not None and results[-1].last_insert_id not in (None, self.local_key):
+            raise self.conflict()
+
+    def failure(self, text: str) -> DatabaseError:
+        """Return the error to raise if it fails on the server with this text."""
+        error = statement_error(text)
+        if error.sqlite_errorname in NODE_ERRORS:
+            return error
+        if not self.has_result or self.has_missed_rows:
+            if raised_resolutions(text, trigger_definitions(self.schema)):
+                error = trigger_error(text)
+            error.args = (f"{error} (in a pipeline: {self.statement})",)
+            return error
+        lost = SerializationError(
+            "another client has written something meanwhile that this write of the transaction conflicts with: "
+            f"run the transaction again. The statement: {self.statement}",
+            self.statement,
+            self.access.write_set,
+        )
+        if not self.own_key or not text.endswith(f": {self.own_key}"):
+            lost.sqlite_errorname, lost.__cause__ = error.sqlite_errorname, error
+        return lost
+
+
+class SavepointStep(NamedTuple):
+    """A statement about a savepoint. It tells the program nothing, but decides which writes later steps see."""
+
+    verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
+    name: str
+    depth: int  # from 0
+
+    @property
+    def sql(self) -> str:
+        """The statement that repeats it."""
+        return f"{self.verb} {quote_name(self.name)}"

@@ -1,0 +1,67 @@
+"""What each answer tells a transaction in passing: the time, the newer regions, and whether the schema is old."""
+
+from __future__ import annotations
+
+from pyrqlite._database.schema_loader import check_version, current_schema
+from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.system_tables.version_table import SCHEMA_VERSION
+from pyrqlite._protocol.messages import Result
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transaction.log.read_set import VersionProbe
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transport.sans_io import Flow
+
+
+def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool = True) -> int:
+    """Take the result of `versions.CLOCK`, and return its time."""
+    log.forget_file_reads()  # the next step rests on a node
+    if clock.error is not None:  # there is no version table yet
+        return 0
+    [[time, version]] = clock.values
+    return take_time(session, log, time or 0, version, is_of_leader=is_of_leader)
+
+
+def take_time(session: Session, log: Log, time: int, version: int, *, is_of_leader: bool) -> int:
+    """Take the clock and the version of the schema that a node or a file has shown, and return that time."""
+    check_version(session, version, is_of_leader=is_of_leader)
+    # This is the only trace of DDL by a program without the driver.
+    if version not in log.schema.versions and log.schema.add_version(version):
+        log.read_set.doubt_all(only_repeatable=True)
+    session.database.clock.record(time)
+    return time
+
+
+def take_probe(
+    session: Session,
+    log: Log,
+    clock: Result,
+    probe: VersionProbe | None,
+    probed: Result | None,
+    *,
+    is_of_leader: bool = True,
+) -> int:
+    """Do the same, and take the result of a probe from the same snapshot."""
+    time = take_clock(session, log, clock, is_of_leader=is_of_leader)
+    # A follower that lags knows nothing new. A leader with an earlier clock was restored.
+    if probe is not None and probed is not None and (is_of_leader or time >= probe.latest):
+        log.read_set.advance(probe, probed, time)
+    return time
+
+
+def ask_version(session: Session, log: Log) -> Flow[None]:
+    """Ask the leader whether the cached schema is old."""
+    [clock] = (yield from send_query(session, [SCHEMA_VERSION])).results
+    take_clock(session, log, clock)
+
+
+def follow_schema(session: Session, log: Log) -> Flow[Schema | None]:
+    """Return the schema of the database, and let the transaction go on with it. It is loaded if it is old."""
+    cache = session.database.schema_cache
+    if cache.is_fresh():
+        schema = cache.schema
+    else:
+        schema = yield from current_schema(session)
+        log.schema.confirm()
+    if schema is not None:
+        log.schema.follow(schema, cache.time_of(schema), has_own_ddl=log.changes_schema)
+    return schema

@@ -1,0 +1,61 @@
+"""Tell when a migration has to make other writers wait.
+
+SQLite locks the database for a migration, and tools do not run one again after a conflict. A rebuild alone needs
+no lock (`_transaction/log/deferred_copies.py`). One that also reads or fills its table would conflict with each insert of others.
+"""
+
+from __future__ import annotations
+
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.where_terms import own_entries
+from pyrqlite._plan.plan import Plan
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import pragma_name
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import StatementKind
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Write
+
+
+class Migration:
+    """The tables that a migration has defined, and those whose rows it has used."""
+
+    def __init__(self, log: Log) -> None:
+        self._defined: set[str] = set()
+        self._used: set[str] = set()
+        for step in log.statements:
+            if isinstance(step, Write) and step.definition is not None:
+                self._defined |= names_in(step.definition.tree)
+            elif step.access.has_known_tables:
+                self._used |= step.access.tables
+
+    def needs_lock(self, plan: Plan, before: Schema) -> bool:
+        """Take the next statement. Return whether writes of others would now be conflicts, or make it copy again.
+
+        Only the tables of the schema `before` the migration count: nobody else sees a new one. A table that is used
+        by key and keeps its definition does not count either. That is how tools note their version.
+        """
+        statement, access = plan.statement, plan.access
+        if statement.kind is StatementKind.DEFINITION:
+            tables = names_in(statement.tree)
+            self._defined |= tables
+        elif statement.kind in (StatementKind.READ, StatementKind.WRITE):
+            if not access.wide.has_known_tables:
+                return True
+            tables = {*access.wide.tables}
+            self._used |= tables
+            if access.narrow is None and access.wide.read_set and not _is_by_key(plan):
+                return not tables.isdisjoint(before.tables)
+        else:
+            return pragma_name(statement) == "foreign_key_check"
+        return not (tables & self._defined & self._used).isdisjoint(before.tables)
+
+
+def _is_by_key(plan: Plan) -> bool:
+    """Return whether it updates one row, perhaps its key too."""
+    update = plan.statement.tree
+    if not isinstance(update, tree.Update) or plan.schema is None:
+        return False
+    [target] = own_entries(update, plan.schema)
+    key = {*target.table.primary_key} if target.table else set()
+    return bool(key) and key <= {each.column for each in target.terms if each.operands is not None}

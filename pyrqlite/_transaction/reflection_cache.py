@@ -1,0 +1,111 @@
+"""Answer questions about the schema after DDL, without a dry run for each.
+
+Before Alembic rebuilds a table, it reflects that and all tables that it refers to: hundreds of statements. All
+their answers follow from the text of sqlite_master. So the transaction reads that once after its latest DDL, as a
+read that the commit validates, and a sandbox answers from a copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite._database.prepare import Prepared
+from pyrqlite._database.state.outcome import Outcome
+from pyrqlite._database.state.transaction_mode import Isolation
+from pyrqlite._plan.binding.schema_copy import empty_copy
+from pyrqlite._plan.conflicts.predicate import Row
+from pyrqlite._plan.replaced_builtins import operations_in
+from pyrqlite._protocol.capabilities import Capabilities
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transaction.dry_run_cost import DryRunCost
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Write
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.sandbox import Sandbox
+
+OBJECTS = "SELECT type, name, tbl_name, sql FROM main.sqlite_master"
+_TABLES = words("sqlite_master sqlite_schema sqlite_temp_master sqlite_temp_schema")
+_PRAGMAS = words("foreign_key_list index_info index_list index_xinfo table_info table_xinfo")
+# The types of a view's columns depend on the version of SQLite, those of a virtual table on its module.
+_IS_DERIVED = "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE AND rootpage = 0"
+_ROOTPAGE = 3  # the number of this column
+# With a copy, all DDL of other clients is a conflict. A few questions are not worth that.
+_DRY_RUNS_BEFORE_COPY = 10
+
+
+def can_reflect(log: Log, cost: DryRunCost, prepared: Prepared, capabilities: Capabilities) -> bool:
+    """Return whether a copy should answer a statement: it shows only the schema, and any SQLite shows the same."""
+    if not log.changes_schema or cost.count < _DRY_RUNS_BEFORE_COPY:
+        return False
+    # ANALYZE makes tables without DDL. At READ COMMITTED each statement has to see the DDL of others.
+    if log.has_pragma or log.isolation is not Isolation.SERIALIZABLE:
+        return False
+    node = prepared.frozen.tree
+    if isinstance(node, tree.Pragma):
+        return node.name.folded in _PRAGMAS
+    tables = {each.name.folded for each in node.walk(tree.Table)}
+    return (
+        prepared.original.kind is StatementKind.READ
+        and bool(tables)
+        and tables <= _TABLES
+        and not (prepared.original.locks or node.has(tree.Call))
+        and all(isinstance(value, str) for value in prepared.rows[0])
+        and operations_in(node).isdisjoint(capabilities.overridden)
+    )
+
+
+class Reflection:
+    """The copy of sqlite_master that one transaction has."""
+
+    def __init__(self) -> None:
+        self._last_ddl: Write | None = None
+        self._sandbox: Sandbox | None = None  # None if it cannot make the same objects
+
+    def is_current(self, log: Log) -> bool:
+        """Return whether it was loaded after the latest DDL."""
+        return self._last_ddl is log.last_ddl
+
+    def load(self, log: Log, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
+        """Make a copy from the result of OBJECTS."""
+        from pyrqlite._sandbox.sandbox import Sandbox  # it imports apsw
+
+        copy = empty_copy(encoding)
+        copy.connection.pragma("writable_schema", True)  # for sqlite_sequence and sqlite_stat1
+        for *_, sql in objects:
+            if sql is not None:
+                copy.accepts(sql)  # it fails for tables that an earlier statement has made too
+        sandbox = Sandbox(copy)
+        _, made = sandbox.run(OBJECTS)
+        self._sandbox, self._last_ddl = sandbox if made == [*objects] else None, log.last_ddl
+
+    def answer(self, prepared: Prepared) -> Outcome | None:
+        """Return the result of a statement that it `can_reflect`; None if only the server knows it."""
+        import apsw
+
+        sandbox, statement, values = self._sandbox, prepared.frozen, prepared.rows[0]
+        try:
+            if sandbox is None or _needs_server(sandbox, statement, values):
+                return None
+            columns, rows = sandbox.run(statement.text, values)
+        except (apsw.Error, UnicodeDecodeError):
+            return None  # the server words the error
+        return Outcome(columns or None, rows, len(rows))
+
+
+def _needs_server(sandbox: Sandbox, statement: Statement, values: Row) -> bool:
+    """Return whether a statement shows what a copy lacks, such as rowids, root pages, or rows of other tables."""
+    if isinstance(statement.tree, tree.Pragma):
+        _, derived = sandbox.run(_IS_DERIVED, (statement.tree.argument,))
+        return bool(derived)
+    # The text does not tell: SQLAlchemy selects `*` in a subquery, and then uses three of the columns.
+    _, program = sandbox.run(f"EXPLAIN {statement.text}", values)
+    pages = {cursor: page for _, opcode, cursor, page, *_ in program if opcode == "OpenRead"}
+    return any(page != 1 for page in pages.values()) or any(
+        opcode == "VOpen"
+        or (cursor in pages and ("Rowid" in opcode or (opcode, column) == ("Column", _ROOTPAGE)))
+        for _, opcode, cursor, column, *_ in program
+    )

@@ -1,0 +1,98 @@
+"""Give the error of a write the class that it has in `sqlite3`, and its effect on the transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import Outcome, Session
+from pyrqlite._plan.effects.on_conflict import (
+    names_primary_key,
+    raised_resolutions,
+    trigger_definitions,
+    violation_of,
+)
+from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
+from pyrqlite._protocol.error_mapping import is_built_in_message, trigger_error
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transaction.transaction import Status, Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError, NotSupportedError, SerializationError
+
+
+def resolve_violation(
+    session: Session, transaction: Transaction | None, statement: Statement, error: DatabaseError
+) -> Flow[DatabaseError]:
+    """Undo what SQLite would undo after a write has failed, and return the error that `sqlite3` would raise.
+
+    That is a NotSupportedError if SQLite may keep a part of the statement.
+    """
+    has_failed = transaction is not None and transaction.status is Status.FAILED
+    if has_failed or not statement.is_dml or not _is_from_sqlite(error):
+        return error
+    text = str(error)
+    try:
+        schema = yield from _schema_for(session, transaction, text)
+    except BaseException:
+        if transaction is not None:
+            transaction.fail(error)  # SQLite may have rolled it back
+        raise
+    if RECURSION in session.state.settings:
+        schema = with_recursion(schema)
+    if schema is None:
+        return error
+    violation = violation_of(text, statement, schema)
+    if violation.is_raised:
+        error = trigger_error(text)
+    elif names_primary_key(text, schema):
+        error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_CONSTRAINT_PRIMARYKEY", 1555
+    if "FAIL" in violation.resolutions:
+        cause = error
+        error = NotSupportedError(
+            f"{text}; FAIL would keep what the statement has done before this error, but rqlite has undone all of "
+            "it: use ABORT in the statement, the constraint or the trigger"
+        )
+        error.__cause__ = cause
+    if transaction is not None:
+        if violation.is_raised:
+            yield from transaction.check_consistent()
+        yield from transaction.resolve(error, violation.resolutions)
+    return error
+
+
+def classify_script_error(
+    session: Session, statements: Sequence[Statement], script: Flow[Outcome]
+) -> Flow[Outcome]:
+    """Run a script, and raise IntegrityError if a trigger refuses it: one of the schema, or one that it creates."""
+    try:
+        return (yield from script)
+    except DatabaseError as error:
+        if _is_from_sqlite(error) and any(each.kind is StatementKind.WRITE for each in statements):
+            schema = yield from _schema_for(session, None, str(error))
+            own = [each.tree for each in statements if each.kind is StatementKind.DEFINITION]
+            if raised_resolutions(str(error), [*trigger_definitions(schema), *own]):
+                raise trigger_error(str(error)) from None
+        raise
+
+
+def _is_from_sqlite(error: DatabaseError) -> bool:
+    """Return whether it is the error of a statement, not of a node or of the driver."""
+    return (
+        error.sqlite_errorname is not None
+        and error.node is None
+        and not isinstance(error, SerializationError)
+    )
+
+
+def _schema_for(
+    session: Session, transaction: Transaction | None, text: str
+) -> Flow[Schema | None]:
+    """Return the schema that explains an error. An unknown text may be that of a trigger that is not cached yet."""
+    if transaction is not None and transaction.log.changes_schema:
+        return (yield from transaction.own_schema())
+    cached = session.database.schema_cache.schema
+    if is_built_in_message(text) or raised_resolutions(text, trigger_definitions(cached)):
+        return cached
+    session.database.expire_schema()
+    return (yield from current_schema(session))

@@ -1,0 +1,297 @@
+"""Run a statement inside a transaction: wait for its lock, find its schema, then read or write."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pyrqlite._database.prepare import Prepared, Rows, prepare
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
+from pyrqlite._plan.binding.statement_shape import ignores_schema
+from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan, plan
+from pyrqlite._plan.provisional_values import check_use
+from pyrqlite._replica.optimistic_reads import log_waiting
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._transaction.log.read_set import ASSUMED
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.version_probe import ask_version, follow_schema
+from pyrqlite._transaction.reflection_cache import OBJECTS, can_reflect
+from pyrqlite._transaction.statements.constraint_violations import resolve_violation
+from pyrqlite._transaction.statements.key_choice import refuse_sequence_read
+from pyrqlite._transaction.statements.pragma_choice import follow_recursion, turn_keys_off
+from pyrqlite._transaction.statements.split_write import try_split
+from pyrqlite._transaction.statements.transaction_read import read_in, read_plain_in
+from pyrqlite._transaction.statements.transaction_write import is_deferrable, write_in
+from pyrqlite._transaction.transaction import Status, Transaction
+from pyrqlite._transport.sans_io import Flow, Interrupted
+from pyrqlite.errors import (
+    DatabaseError,
+    Error,
+    NotSupportedError,
+    OperationalError,
+    SerializationError,
+)
+
+# They come while the driver waits, or before it has changed anything: for a value that it cannot bind, say.
+_HARMLESS = (Error, Warning, Interrupted, GeneratorExit, OverflowError, UnicodeError)
+# A statement runs again if an answer shows that its schema is old, but not for ever.
+_MAY_REPEAT = (True, True, True, False)
+
+
+def execute_in(
+    session: Session,
+    transaction: Transaction,
+    statement: Statement,
+    rows: Rows,
+    options: CallOptions,
+) -> Flow[Outcome]:
+    """Run one statement in a transaction. Its result or its error fits the schema and the earlier results."""
+    if options.queue or not transaction.takes_statements:
+        transaction.check_usable()
+        _refuse_queue(options)
+    earlier_writes, cache = len(transaction.log.writes), session.database.schema_cache
+    try:
+        if transaction.log.waiting:
+            log_waiting(session, transaction.log)
+        if session.mode.like_sqlite3 or session.contended_names:
+            yield from _lock_first(session, transaction, statement)
+        for may_repeat in _MAY_REPEAT:
+            log = transaction.log
+            used, planned = log.schema, None
+            if not log.changes_schema and used.follow_cache(cache):
+                planned = plan(statement, used.base)
+            if planned is None or planned.may_need_newer_schema:
+                planned = plan(statement, (yield from _schema(session, transaction, statement)))
+            may_recurse = session.state.settings or log.has_recursion
+            planned = follow_recursion(session, log, planned) if may_recurse else planned
+            base, steps, is_first = used.base, len(log.steps), not log.has_used_data
+            try:
+                outcome = yield from _execute(session, transaction, planned, rows, options)
+            except DatabaseError as caught:
+                before = _Before(base, steps, is_first, may_repeat)
+                yield from _raise_unless_old(session, transaction, planned, before, caught)
+                continue
+            if len(log.steps) != steps and not used.use_confirmed(planned, base, cache):
+                before = _Before(base, steps, is_first, may_repeat)
+                if (yield from _has_old_schema(session, transaction, planned, before)):
+                    continue
+            break
+        if transaction.shows_one_state():
+            yield from transaction.check_consistent(ASSUMED)
+    except BaseException as error:
+        yield from _after_error(transaction, statement, error, earlier_writes)
+        raise
+    return outcome
+
+
+def _refuse_queue(options: CallOptions) -> None:
+    if options.queue:
+        raise NotSupportedError(
+            "a queued write cannot be part of a transaction: use an autocommit connection"
+        )
+
+
+def _after_error(
+    transaction: Transaction, statement: Statement, error: BaseException, earlier_writes: int
+) -> Flow[None]:
+    """Let the transaction fail, if it cannot go on after this error of a statement."""
+    if isinstance(error, SerializationError):
+        yield from transaction.abort(error)
+    elif not isinstance(error, _HARMLESS):
+        # A signal handler has raised it between two lines of the driver. The log may have a part of a write.
+        if statement.kind is not StatementKind.READ:
+            transaction.fail(OperationalError("a write was interrupted: roll back"))
+    elif len(transaction.log.writes) > earlier_writes and transaction.status is Status.ACTIVE:
+        # The write is in the log, but a look after it has failed. The program must not commit what has raised.
+        transaction.fail(OperationalError(f"a write has not ended ({error!r}): roll back"))
+
+
+class _Before(NamedTuple):
+    """A transaction before a statement."""
+
+    schema: Schema | None
+    steps: int
+    is_empty: bool
+    may_repeat: bool
+
+
+def _raise_unless_old(
+    session: Session, transaction: Transaction, planned: Plan, before: _Before, error: DatabaseError
+) -> Flow[None]:
+    """Raise the error of a statement, unless it has to run again with a newer schema."""
+    error = yield from resolve_violation(session, transaction, planned.statement, error)
+    # An error of SQLite tells something about the data too.
+    if error.sqlite_errorname and transaction.status is Status.ACTIVE:
+        if (yield from _has_old_schema(session, transaction, planned, before)):
+            return
+        if transaction.shows_one_state() and not isinstance(error, SerializationError):
+            yield from transaction.check_consistent(ASSUMED)
+    raise error from error.__cause__
+
+
+def _has_old_schema(
+    session: Session, transaction: Transaction, planned: Plan, before: _Before
+) -> Flow[bool]:
+    """Return whether a statement has to run again, since an answer has shown that its schema was old.
+
+    It is then out of the log. That is possible for the first statement and any query. Another write raises
+    SerializationError, if it is concerned.
+    """
+    log, is_query = transaction.log, _is_query(planned.statement)
+    if len(log.steps) == before.steps:
+        return False  # nothing rests on it
+    # A write may have needed no request. Then DDL that has ended long ago would fail the commit.
+    if not (log.schema.is_confirmed or is_query):
+        yield from ask_version(session, log)
+    schema = yield from follow_schema(session, log)
+    is_old = before.schema is not None and not before.schema.has_same_objects(schema)
+    # The text of an INSERT in a pipeline also depends on whether the driver's table of keys exists.
+    has_old_text = is_old or (session.is_pipelined and schema is not before.schema)
+    if has_old_text and before.may_repeat and before.is_empty:
+        transaction.begin_again()
+        return True
+    if is_old and before.may_repeat and is_query and not log.changes_schema:
+        log.forget_reads(before.steps)
+        return True
+    log.schema.use(planned.asserted_names, before.schema)
+    if is_old and not is_query:
+        log.schema.check()
+    return False
+
+
+def _is_query(statement: Statement) -> bool:
+    kind = statement.kind
+    return kind in (StatementKind.READ, StatementKind.EXPLAIN) or (
+        kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
+    )
+
+
+def _execute(
+    session: Session,
+    transaction: Transaction,
+    planned: Plan,
+    rows: Rows,
+    options: CallOptions,
+    *,
+    may_split: bool = True,
+) -> Flow[Outcome]:
+    """Return the flow that reads or writes. Queries and writes of rows usually need nothing before that."""
+    log = transaction.log
+    if type(planned) is WritePlan and planned.split is not None and may_split:
+        return _execute_split(session, transaction, planned, rows, options)
+    if not (transaction.migration or log.changes_schema):
+        if type(planned) is ReadPlan:
+            prepared = _prepare_query(session, log, planned, rows, options)
+            return read_in(session, transaction, prepared, options)
+        if planned.statement.is_dml and session.state.foreign_keys is not False:
+            assert type(planned) is WritePlan
+            return write_in(session, transaction, planned, rows, options)
+    return _execute_any(session, transaction, planned, rows, options)
+
+
+def _execute_split(
+    session: Session, transaction: Transaction, planned: WritePlan, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    # The rows of a follower or of a file would often be a conflict.
+    at_leader = options.replace(level="weak", freshness=None, freshness_strict=False, batch_rows=0)
+
+    def run(half: Statement, values: Rows) -> Flow[Outcome]:
+        own = options if half.is_dml else at_leader
+        half_plan = plan(half, planned.schema)
+        return _execute(session, transaction, half_plan, values, own, may_split=False)
+
+    assert planned.split is not None
+    outcome = yield from try_split(session, transaction, planned.split, rows, options, run)
+    return outcome or (yield from run(planned.statement, rows))
+
+
+def _execute_any(
+    session: Session, transaction: Transaction, planned: Plan, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    statement, kind = planned.statement, planned.statement.kind
+    if kind is StatementKind.EMPTY:
+        return Outcome()
+    if transaction.migration is not None and not is_deferrable(session, planned):
+        transaction.log.deferred.follow(planned)
+        yield from transaction.lock_for_migration(planned)
+    if _is_query(statement):
+        prepared = _prepare_query(session, transaction.log, planned, rows, options)
+        if outcome := (yield from _reflect(session, transaction, prepared, options)):
+            return outcome
+        show = read_in if kind is StatementKind.READ else read_plain_in
+        return (yield from show(session, transaction, prepared, options))
+    if statement.verb == "VACUUM":
+        raise OperationalError("cannot VACUUM from within a transaction")
+    yield from turn_keys_off(session, transaction, statement, planned.schema)
+    assert isinstance(planned, WritePlan)
+    return (yield from write_in(session, transaction, planned, rows, options))
+
+
+def _prepare_query(
+    session: Session, log: Log, planned: Plan, rows: Rows, options: CallOptions
+) -> Prepared:
+    prepared = prepare(session, planned, rows, options, constant=True)
+    if log.keys.taken:
+        refuse_sequence_read(log, prepared.completed)
+    if log.provisional:
+        check_use(prepared.completed, log.provisional)
+    return prepared
+
+
+def _reflect(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome | None]:
+    """Answer a question about the schema from a copy; None if the server has to."""
+    log, capabilities = transaction.log, session.database.capabilities
+    if options.batch_rows or not can_reflect(log, transaction.dry_runs, prepared, capabilities):
+        return None
+    if not transaction.reflection.is_current(log):
+        query = prepare(session, plan(parse(OBJECTS), prepared.schema), [()], options)
+        objects = yield from read_in(session, transaction, query, options)
+        transaction.reflection.load(log, objects.rows, capabilities.encoding)
+    return transaction.reflection.answer(prepared)
+
+
+def _lock_first(session: Session, transaction: Transaction, statement: Statement) -> Flow[None]:
+    """Wait for other transactions before this statement, if that is better than a conflict with them.
+
+    Writers wait for each other if the connection is like one of `sqlite3`. Others lock what the last transaction
+    had a conflict about, unless the application locks something.
+    """
+    if session.mode.like_sqlite3:
+        writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
+        if writes or statement.locks:
+            yield from transaction.lock.acquire(WHOLE_DATABASE)
+        elif session.has_conflicted:
+            yield from transaction.lock.acquire_optional(WHOLE_DATABASE)
+    elif session.contended_names and not transaction.log.has_used_data:
+        names, session.contended_names = session.contended_names, frozenset()
+        if not statement.locks:
+            yield from transaction.lock.acquire_optional(names)
+
+
+def _schema(
+    session: Session, transaction: Transaction, statement: Statement
+) -> Flow[Schema | None]:
+    """Return the schema that the statement needs. Only some need the one after the transaction's own DDL."""
+    log, kind = transaction.log, statement.kind
+    if log.changes_schema and not ignores_schema(statement):
+        schema: Schema | None = yield from transaction.schema_for(statement)
+    else:
+        if kind is StatementKind.DEFINITION and not log.writes:
+            # The commit compares it with what the names meant before, so it must not be an old one.
+            session.database.expire_schema()
+        schema = yield from follow_schema(session, log)
+        if kind is StatementKind.WRITE and schema is not None:
+            schema = yield from _with_new_tables(session, log, WritePlan.of(statement, schema))
+    return schema
+
+
+def _with_new_tables(session: Session, log: Log, write: WritePlan) -> Flow[Schema | None]:
+    """Return a newer schema if another client has made a table of a write. That is worth a read."""
+    if not write.has_unknown_table:
+        return write.schema
+    yield from ask_version(session, log)
+    return (yield from follow_schema(session, log))

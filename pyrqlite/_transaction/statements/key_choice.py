@@ -1,0 +1,181 @@
+"""Choose the keys of a transaction's new rows: reserved ones, SQLite's next ones, or none before the commit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.prepare import Rows
+from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.system_tables.version_table import CLOCK, SCHEMA_VERSION
+from pyrqlite._database.writes.key_reservation import (
+    KeyedRows,
+    Piggyback,
+    reserve_keys,
+    with_keys,
+    with_next_key,
+)
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS
+from pyrqlite._plan.conflicts.predicate_regions import cover_of_keys
+from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS, ONLY_SCHEMA
+from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._protocol.messages import Result, item
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._transaction.log.digest import Told
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Step
+from pyrqlite._transaction.log.version_probe import take_probe
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import NotSupportedError
+
+
+def choose_keys(
+    session: Session, transaction: Transaction, plan: WritePlan, rows: Rows
+) -> Flow[KeyedRows]:
+    """Give keys to the new rows of an INSERT that has none, unless SQLite has to make them."""
+    assert plan.keys is not None
+    assert plan.schema is not None
+    insert, count = plan.keys, len(plan.keys.numbers) * len(rows)
+    table, follows_ddl = insert.table, transaction.log.changes_schema
+    if follows_ddl and (
+        session.is_pipelined or not (table.autoincrement and _is_intact(transaction, table))
+    ):
+        return KeyedRows(plan, rows)
+    if session.is_pipelined:  # nobody is told the keys
+        keyed = with_next_key(plan, rows)
+        if keyed.unkeyed is not None:
+            transaction.log.keys.add_after_reserved(fold(table.name))
+        return keyed
+    if not (takes_keys_of_sqlite(session) or follows_ddl):
+        if table.autoincrement and _reads_sequences(plan):  # it would see its own reservation
+            return KeyedRows(plan, rows)
+        first = yield from _reserved_key(session, transaction, insert.table, count)
+    elif insert.may_skip_rows and not spends_every_key(table):
+        first = None  # SQLite gives the key of a skipped row to the next one
+    else:
+        first = yield from _key_of_sqlite(session, transaction, plan.schema, insert.table, count)
+    return KeyedRows(plan, rows) if first is None else with_keys(plan, rows, first)
+
+
+def assume_free(session: Session, transaction: Transaction, plan: WritePlan, keys: range) -> None:
+    """Let an INSERT rest on the keys that the driver has chosen. A writer without the lock may take them."""
+    assert plan.keys is not None
+    log = transaction.log
+    cover, regions = cover_of_keys(plan.keys.table, keys)
+    # Later keys are counted up without a new look.
+    time = log.keys.first_look(cover.table, session.database.clock.latest)
+    step = Step(plan.statement.text, NO_ACCESS, time=time)
+    if cover.table in log.keys.taken:
+        step.items = [item(f"SELECT 1 FROM {cover.source} LIMIT 1", cover.values)]
+        step.read, step.told = _rows_in, ()
+    else:  # SQLite's own next key may be that of a row which the transaction has deleted
+        step.follows_writes = True
+        log.add_step(step)
+    log.assume(step, regions)
+
+
+def _rows_in(results: Sequence[Result]) -> Told:
+    return [*map(tuple, results[0].values)]
+
+
+def _is_intact(transaction: Transaction, table: Table) -> bool:
+    workspace = transaction.workspace
+    return workspace is not None and workspace.is_intact(fold(table.name))
+
+
+def takes_keys_of_sqlite(session: Session) -> bool:
+    """Return whether writers have the database lock. Then they need no reservation, and leave no gaps."""
+    return session.mode.like_sqlite3
+
+
+def _reads_sequences(plan: Plan) -> bool:
+    """Return whether a statement may show or store a number of sqlite_sequence, and does not just set it."""
+    return SEQUENCES in plan.access.wide.tables and SEQUENCES not in plan.access.wide.written
+
+
+def refuse_sequence_read(log: Log, read: Plan) -> None:
+    """Raise NotSupportedError if a statement would read the last reserved key in place of that of the new row."""
+    taken, schema = log.keys.taken, read.schema
+    if not taken or schema is None or not _reads_sequences(read):
+        return
+    if any(table and table.autoincrement for table in map(schema.table, taken)):
+        raise NotSupportedError(
+            "sqlite_sequence counts reserved keys, not the rows that this transaction has inserted: use "
+            "lastrowid or RETURNING, or read it before the first INSERT"
+        )
+
+
+def _reserved_key(
+    session: Session, transaction: Transaction, table: Table, count: int
+) -> Flow[int | None]:
+    """Return the first of `count` reserved keys; None if SQLite has to make them."""
+    own, name = transaction.log.keys, fold(table.name)
+    if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
+        return None
+    if not own.were_known(name) and transaction.log.read_set.has_shown(Region.sequence(name)):
+        return None  # a reservation would change the key that an undone INSERT has shown
+    after = max(own.largest.get(name, 0), own.taken.get(name, 0))
+    first = yield from reserve_keys(
+        session,
+        table,
+        count,
+        after,
+        is_recent=name in own.taken,
+        piggyback=_piggyback(session, transaction),
+    )
+    if first is not None:
+        own.taken[name] = first + count - 1
+    return first
+
+
+def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
+    """Have earlier results hold when the key is found. It may be that of a row which was read, and is gone now.
+
+    And compare the schema: the workspace shows the new row without another request.
+    """
+    log = transaction.log
+    probe = transaction.probe() if transaction.shows_one_state() and log.read_set.began else None
+
+    def take(results: Sequence[Result]) -> None:
+        take_probe(session, log, results[0], probe, results[-1])
+
+    return Piggyback([SCHEMA_VERSION] if probe is None else [CLOCK, probe.item], take)
+
+
+def _key_of_sqlite(
+    session: Session, transaction: Transaction, schema: Schema, table: Table, count: int
+) -> Flow[int | None]:
+    """Return the key that SQLite would make next; a reserved one if clients without the lock reserve keys."""
+    log, name = transaction.log, fold(table.name)
+    own = log.keys
+    if name not in own.last and name not in own.taken:
+        request = SqlRequest()
+        last = request.add(last_keys(table, has_reservations=ROW_KEYS in schema.tables))
+        if log.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
+            may_reserve = ROW_KEYS in schema.tables and own.are_known(name)
+            if _is_intact(transaction, table) and not (table.autoincrement or may_reserve):
+                return None  # the workspace finds it without a dry run
+            transaction.dry_runs.set_cause(
+                f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
+            )
+            results = (yield from transaction.run_after_writes(request.items)).results
+        else:
+            piggyback = _piggyback(session, transaction)
+            carried = request.extend(piggyback.items)
+            results = (yield from send_query(session, request.items)).results
+            piggyback.take(results[carried])
+        if results[last].error is not None:  # the schema is old, and the INSERT itself will tell
+            return None
+        [[largest, reserved]] = results[last].values
+        if table.autoincrement:
+            own.last[name] = max(largest, reserved or 0)
+            own.sequences.add(name)
+        elif reserved is None:
+            own.last[name] = largest
+    if name not in own.last:
+        return (yield from _reserved_key(session, transaction, table, count))
+    return own.last[name] + 1 if own.last[name] < LARGEST_KEY else None

@@ -1,0 +1,144 @@
+"""Decide what runs with foreign keys off, on a server that enforces them.
+
+With them on, DROP TABLE first deletes the rows, and ON DELETE then changes those of other tables. So a table can
+only be rebuilt with them off. As in SQLite, that holds for a whole transaction.
+
+A request with them off is larger. So if a connection has them off, only the writes that they may touch get one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import Session
+from pyrqlite._plan.binding.statement_shape import dropped_table
+from pyrqlite._plan.binding.used_tables import written_by_foreign_keys
+from pyrqlite._plan.effects.dump_order import filled_before_parents
+from pyrqlite._plan.effects.foreign_key_uses import ddl_uses_keys, may_use_keys
+from pyrqlite._plan.effects.pragma_effects import (
+    RECURSION,
+    may_recurse,
+    mixed_recursion,
+    with_recursion,
+)
+from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import NotSupportedError
+
+# Decide whether a transaction runs with `PRAGMA recursive_triggers`. That holds for all of its writes.
+
+
+def follow_recursion(
+    session: Session, log: Log, planned: ReadPlan | WritePlan
+) -> ReadPlan | WritePlan:
+    """Return the plan of the next statement, and turn recursive triggers on if it needs them.
+
+    Raises NotSupportedError if one write of the transaction needs them on, and another one off.
+    """
+    statement, is_on = planned.statement, RECURSION in session.state.settings
+    if not ((is_on or log.has_recursion) and may_recurse(statement, planned.schema)):
+        return planned
+    if not is_on:
+        raise mixed_recursion()
+    if not log.has_recursion and any(
+        each.is_dml and may_recurse(parse(each.statement), each.schema) for each in log.writes
+    ):
+        raise mixed_recursion()
+    log.turn_recursion_on()
+    return plan(statement, with_recursion(planned.schema))
+
+
+def needs_keys_off(
+    session: Session, transaction: Transaction | None, statements: Sequence[Statement]
+) -> Flow[bool]:
+    """Return whether the server has to turn foreign keys off for these writes.
+
+    Programs that came from `sqlite3` drop and rebuild tables without a PRAGMA. Its dumps have none either.
+    """
+    wanted = session.state.foreign_keys
+    if wanted is False:
+        if not any(map(_may_change_rows, statements)):
+            return False
+        return may_use_keys(statements, (yield from current_schema(session)))
+    keeps_children = session.is_migrating or (wanted is None and session.mode.like_sqlite3)
+    dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
+    is_off = wanted is None and bool(filled_before_parents(statements))
+    if not (is_off or dropped):
+        return False
+    if dropped and transaction is None:
+        session.database.expire_schema()  # another client may have added a table
+    schema = yield from current_schema(session)
+    if schema is None:
+        return True  # without -fk it changes nothing
+    if is_off or not schema.enforces_foreign_keys:
+        return schema.enforces_foreign_keys
+    if transaction is not None and transaction.log.changes_schema:
+        schema = yield from transaction.own_schema()
+    parents = {key.parent for table in schema.tables.values() for key in table.foreign_keys}
+    for node in (each.tree for each in statements):
+        parents.update(key.parent.folded for key in node.walk(tree.ForeignKey))
+        if isinstance(node, tree.AlterTable) and isinstance(node.new, tree.Name):
+            parents.add(node.new.folded)  # references follow a table that is renamed
+    return not dropped.isdisjoint(parents)
+
+
+def _may_change_rows(statement: Statement) -> bool:
+    if statement.kind is StatementKind.DEFINITION:
+        return ddl_uses_keys(statement)
+    return statement.kind is StatementKind.WRITE
+
+
+def turn_keys_off(
+    session: Session, transaction: Transaction, statement: Statement, schema: Schema | None
+) -> Flow[None]:
+    """Turn foreign keys off for the whole transaction, if its next write, which meets this schema, needs that.
+
+    Raises NotSupportedError if an earlier write might then do something else.
+    """
+    log = transaction.log
+    if log.has_keys_off:
+        return
+    if session.state.foreign_keys is False:
+        # A later write may be planned with a schema that lacks this key.
+        adds_key = schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKey)
+        if not (adds_key or may_use_keys([statement], schema)):
+            return
+        if session.has_sqlite3_interface:  # they were off for all earlier writes too
+            log.turn_keys_off()
+            return
+    elif not (yield from needs_keys_off(session, transaction, [statement])):
+        return
+    schemas = [] if log.schema.base is None else [log.schema.base]
+    if log.changes_schema:
+        schemas.append((yield from transaction.own_schema()))
+    for write in log.writes:
+        # Other schemas may lack its columns.
+        known = [write.schema] if write.is_dml and write.schema is not None else schemas
+        if any(_may_have_actions(write, each) for each in known):
+            raise NotSupportedError(
+                "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
+                f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"
+            )
+    log.turn_keys_off()
+    if session.is_migrating and session.state.foreign_keys is not False:
+        log.check_keys_at_commit()
+
+
+def _may_have_actions(write: Write, schema: Schema) -> bool:
+    parents = {
+        key.parent for each in schema.tables.values() for key in each.foreign_keys if key.has_action
+    }
+    if write.definition is not None:
+        return dropped_table(write.definition) in parents
+    if not (write.is_dml and write.rowcount and parents):
+        return False
+    if write.has_known_tables and parents.isdisjoint(write.access.written):
+        return False
+    return written_by_foreign_keys(write.statement, schema) != set()

@@ -1,0 +1,258 @@
+"""Run a prepared statement in the workspace, and turn its result into an outcome."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from pyrqlite._database.prepare import PlainRow, Prepared, Rows
+from pyrqlite._database.state.outcome import PendingRowid
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.system_tables.capture_triggers import with_drops
+from pyrqlite._database.writes.key_reservation import KeyedRows, check_key_taken
+from pyrqlite._database.writes.write_batch import Batch, make_batch
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, Access
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
+from pyrqlite._plan.replaced_builtins import used_override
+from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
+from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan, Shows, plan_on_new_tables
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.messages import Result, item
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Binding, Step, Write
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.workspace.workspace import Workspace
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.run_result import Attempt
+
+# For more rows of `executemany`, one dry run is faster than a look at each.
+_MOST_RUNS = 2000
+_NO_KEYS, _ROWS = range(0), Shows.ROWS
+
+
+def read_locally(
+    transaction: Transaction, prepared: Prepared, access: Access, options: CallOptions
+) -> Flow[Outcome]:
+    """Return the rows of a query after the transaction's writes. Raises NeedsServer.
+
+    At READ COMMITTED the caller decides what is validated.
+    """
+    workspace, log = transaction.workspace_for(prepared.schema), transaction.log
+    plan = _plan_in(workspace, log, prepared)
+    if isinstance(plan, str):
+        plan = yield from _plan_on_own_tables(workspace, log, prepared, plan)
+    step = _local_step(prepared, access, Binding(plan, prepared.rows))
+    # Who has waited for a lock has to see what its last holder has written.
+    if not log.is_serializable or (prepared.original.locks and workspace.covers.steps):
+        workspace.covers.read_options = None
+        yield from workspace.covers.fetch()
+    attempt = yield from _run(transaction, workspace, step, options)
+    if log.is_serializable:
+        log.add_step(step)
+        workspace.accept(step, attempt)
+    return Outcome(attempt.columns, attempt.rows, len(attempt.rows))
+
+
+def write_locally(
+    session: Session,
+    transaction: Transaction,
+    write: Write,
+    prepared: Prepared,
+    options: CallOptions,
+    keyed: KeyedRows,
+) -> Flow[Outcome | None]:
+    """Add a write with its result in the sandbox; return None if it needs the server. Raises its own error."""
+    if not write.has_result:
+        return None
+    log, rows = transaction.log, prepared.rows
+    try:
+        if not write.is_dml:
+            return (yield from _define(session, transaction, write, prepared))
+        if log.has_recursion and prepared.schema and prepared.schema.has_recursion:
+            raise NeedsServer("its triggers are recursive")
+        if type(rows[0]) is not PlainRow and len(rows) == 1:
+            transaction.dry_runs.add_values(rows[0])
+        workspace = transaction.workspace_for(prepared.schema)
+        plan = _plan_in(workspace, log, prepared)
+        if isinstance(plan, str):
+            plan = yield from _plan_on_own_tables(workspace, log, prepared, plan)
+        binding, is_certain = _bind(session, workspace, write, plan, rows, keyed)
+        if len(rows) == 1:  # the commit need not return the rows again
+            write.items = [item(prepared.statement.without_returning, prepared.values)]
+        else:
+            write.items = (yield from make_batch(session, prepared, options)).items
+        attempt = None
+        if not is_certain:  # else it runs when a later statement needs the sandbox
+            attempt = yield from _run(transaction, workspace, write, options)
+            if attempt.error is not None:
+                raise _error_of(log, workspace, write, attempt, keyed)
+    except NeedsServer as reason:
+        transaction.dry_runs.set_cause(write.statement, reason, write.access)
+        return None
+    binding.refused_at = 0
+    write.is_local = write.is_ordinary = write.follows_writes = True
+    transaction.add(write)
+    if attempt is None:
+        count, changes = len(binding.reserved), len(plan.plain_rows)
+        return Outcome(None, (), count, binding.reserved[-1], None, changes, count, True)
+    write.local_key = attempt.rowid if attempt.shows_next_key else None
+    workspace.accept(write, attempt)
+    return _outcome_of_write(attempt)
+
+
+def _bind(
+    session: Session,
+    workspace: Workspace,
+    write: Write,
+    plan: SandboxPlan,
+    rows: Rows,
+    keyed: KeyedRows,
+) -> tuple[Binding, bool]:
+    """Give a write its binding. Return that, and whether its result needs no run. Raises NeedsServer."""
+    if not plan.counts_all and _needs_count(session, write, keyed.plan):
+        # The count tells how many rows its triggers have found.
+        plan = replace(plan, shows=Shows.ROWS, counts_all=True)
+    # It stays refused unless it gets to the end.
+    write.binding = Binding(plan, rows, keyed.keys or _NO_KEYS, workspace.covers.scale)
+    if keyed.keys and plan.accepts_all(rows):
+        return write.binding, True
+    if len(rows) > _MOST_RUNS:
+        raise NeedsServer(f"it has more than {_MOST_RUNS} rows")
+    return write.binding, False
+
+
+def _error_of(
+    log: Log, workspace: Workspace, write: Write, attempt: Attempt, keyed: KeyedRows
+) -> DatabaseError:
+    """Add a write that has failed as a step, and return its error. Raises NeedsServer, and KeyTakenError."""
+    if log.has_pragma:
+        raise NeedsServer("a PRAGMA may have deferred its foreign keys")
+    failed = Step(
+        write.statement, write.access, binding=write.binding, is_local=True, is_error=True
+    )
+    failed.follows_writes = True
+    log.add_step(failed)
+    workspace.accept(failed, attempt)
+    error = statement_error(str(attempt.error))
+    check_key_taken(keyed, error)
+    return error
+
+
+def _run(
+    transaction: Transaction, workspace: Workspace, step: Step, options: CallOptions
+) -> Flow[Attempt]:
+    """Run a step in the sandbox, on rows of one moment. Else a sum could have money that was moved in between."""
+    log, covers, binding = transaction.log, workspace.covers, step.binding
+    assert binding is not None
+    is_write, shows_rows = type(step) is Write, binding.plan.shows is _ROWS
+    if not log.is_serializable and is_write and shows_rows and covers.steps:
+        yield from covers.fetch()  # it sees all that others have committed so far
+    covers.read_options = options if transaction.accepts_follower() else None
+    while True:
+        attempt = yield from workspace.run(step)
+        if covers.has_old_seed and (shows_rows or attempt.error is not None):
+            yield from covers.fetch()
+        if log.read_set.doubts and workspace.shows_doubted(step, attempt):
+            yield from transaction.validate(covers.doubted())
+        elif (
+            (attempt.error or attempt.count < len(binding.rows))
+            and is_write
+            and covers.has_follower_rows
+        ):
+            # It may have failed only since the follower lags. No commit would find that out.
+            yield from transaction.validate(covers.leave_follower())
+        else:
+            return attempt
+
+
+def _define(
+    session: Session, transaction: Transaction, write: Write, prepared: Prepared
+) -> Flow[Outcome]:
+    """Add DDL that uses only tables which the transaction has made. Raises NeedsServer."""
+    if write.definition is None or not prepared.is_single:
+        raise NeedsServer("only the server can run it")
+    if session.has_conflicted:  # perhaps since the server refuses this statement
+        raise NeedsServer("the last transaction has had a conflict")
+    workspace = transaction.workspace_for(prepared.schema)
+    if workspace.overridden:  # it was planned without the transaction's own tables
+        is_later = transaction.log.changes_schema
+        schema = (yield from transaction.own_schema()) if is_later else workspace.schema
+        _check_overrides(workspace, prepared.completed.of(write.definition, schema))
+    yield from workspace.define(write)
+    write.items, write.access = [item(with_drops(write.definition), prepared.values)], DEFINITION
+    write.is_local = write.is_ordinary = True
+    write.is_volatile = False
+    transaction.add(write)
+    workspace.accept(write)
+    return Batch(write.items, counts_rows=False, makes_rowid=False).outcome(
+        [Result(None, [], [], 0, 0, None)]
+    )
+
+
+def _plan_in(workspace: Workspace, log: Log, prepared: Prepared) -> SandboxPlan | str:
+    """Return how a statement runs in the sandbox, or why it cannot on the server's tables. Raises NeedsServer."""
+    schema, plan = (log.changes_schema and prepared.schema) or workspace.schema, prepared.completed
+    if prepared.frozen is not plan.statement or schema is not plan.schema:
+        plan = plan.of(prepared.frozen, schema)
+    if workspace.overridden:
+        _check_overrides(workspace, plan)
+    if workspace.has_old_server:
+        check_for_old_server(prepared.frozen, schema, plan.used_names, prepared.rows)
+    return plan.sandbox
+
+
+def _plan_on_own_tables(
+    workspace: Workspace, log: Log, prepared: Prepared, reason: str
+) -> Flow[SandboxPlan]:
+    """Return the plan of such a statement if the transaction has made all its tables. Raises NeedsServer."""
+    if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
+        schema = prepared.schema or workspace.schema
+        whole = yield from workspace.whole_tables()
+        if prepared.completed.of(prepared.frozen, schema).access.wide.tables <= whole:
+            return plan_on_new_tables(prepared.frozen, schema)
+    raise NeedsServer(reason)
+
+
+def _check_overrides(workspace: Workspace, plan: Plan) -> None:
+    if name := used_override(plan, workspace.overridden):
+        raise NeedsServer(f"an extension of the server has replaced {name}")
+
+
+def _needs_count(session: Session, write: Write, plan: WritePlan) -> bool:
+    """Return whether to count the rows of triggers. Only with the lock of `sqlite3` does that add no conflicts."""
+    if not session.mode.like_sqlite3 or session.state.total_changes is None or plan.schema is None:
+        return False
+    if not (write.has_known_tables and plan.counts.has_side_effects):
+        return False
+    # A virtual table writes some of its rows only at the commit.
+    tables = map(plan.schema.table, write.access.written)
+    return not any(table and table.kind == "virtual" for table in tables)
+
+
+def _local_step(prepared: Prepared, access: Access, binding: Binding) -> Step:
+    plan = prepared.completed
+    return Step(
+        prepared.original.text,
+        access,
+        follows_writes=True,
+        binding=binding,
+        is_local=True,
+        is_ordered=isinstance(plan, ReadPlan) and plan.is_ordered,
+    )
+
+
+def _outcome_of_write(attempt: Attempt) -> Outcome:
+    return Outcome(
+        attempt.columns or None,
+        attempt.rows,
+        attempt.count,
+        attempt.rowid,
+        PendingRowid() if attempt.has_implicit_rowid else None,
+        attempt.changes,
+        attempt.total_changes if attempt.plan.counts_all else None,
+        is_complete=True,
+    )

@@ -1,0 +1,158 @@
+"""Run the two halves of a split write. The query is a read like any other, so the commit validates it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+
+from pyrqlite._database.prepare import Rows, prepare
+from pyrqlite._database.state.session import CallOptions, Outcome, Session, send_query
+from pyrqlite._plan.binding.where_terms import is_found_by_key
+from pyrqlite._plan.conflicts.predicate import Row
+from pyrqlite._plan.effects.change_counters import changing_call
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.packing.bulk_insert import too_large
+from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._plan.plan import WritePlan, plan
+from pyrqlite._plan.provisional_values import check_use
+from pyrqlite._plan.write_splitting import NullInKey, Split
+from pyrqlite._protocol.messages import item
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.log.digest import size_of
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError, OperationalError
+
+# Runs a statement in the transaction, once for each row of values.
+Run = Callable[[Statement, Rows], Flow[Outcome]]
+# For more, a dry run is faster than to fetch the rows and to send them back.
+_MOST_ROWS, _MOST_BYTES = 1000, 1 << 20
+
+
+def run_split(
+    session: Session, transaction: Transaction | None, split: Split, rows: Rows, run: Run
+) -> Flow[Outcome]:
+    """Run a write for each row of values, all or nothing. Raises NeedsServer; then nothing is written.
+
+    Only an INSERT of values that reads no table needs no transaction.
+    """
+    original = WritePlan.of(split.statement, split.schema)
+    if split.statement.calls_state and (
+        name := changing_call(split.statement, original.calls, original.counts, len(rows))
+    ):
+        raise NeedsServer(f"it changes {name}() from row to row")
+    if transaction is not None and transaction.log.provisional:
+        check_use(original, transaction.log.provisional)
+    if len(rows) == 1 or split.is_of_values:
+        constants = []
+        for values in rows:
+            write, bound = yield from _constants(session, transaction, split, values, run)
+            constants.append(bound)
+        return (yield from run(write, constants))
+    assert transaction is not None
+    total = Outcome(rowcount=0, total_changes=0)
+    with transaction.all_or_nothing():
+        for values in rows:
+            write, bound = yield from _constants(session, transaction, split, values, run)
+            add_outcome(total, (yield from run(write, [bound])))
+    return total
+
+
+def _constants(
+    session: Session, transaction: Transaction | None, split: Split, values: Row, run: Run
+) -> Flow[tuple[Statement, Row]]:
+    """Run the query, and return the write of its rows with the values for that."""
+    with transaction.validating_reads() if transaction else nullcontext():
+        found = yield from run(split.query, [split.query_values(values)])
+    rows: Sequence[Row] = found.rows
+    if size_of(rows) > session.options.max_request_bytes:
+        raise too_large(session.options.max_request_bytes)
+    packs_reals = session.database.capabilities.has_exact_json_reals
+    try:
+        return split.write(values, rows, len(found.columns or ()), packs_reals=packs_reals)
+    except NullInKey:
+        return (yield from _constants(session, transaction, split.by_rowid, values, run))
+
+
+# Writes that the server could run, or refuse, as they are
+
+
+def try_split(
+    session: Session,
+    transaction: Transaction,
+    split: Split,
+    rows: Rows,
+    options: CallOptions,
+    run: Run,
+) -> Flow[Outcome | None]:
+    """Split a write for its random values, or to save dry runs. Return None if it has to stay as it is."""
+
+    def run_exactly(statement: Statement, values: Rows) -> Flow[Outcome]:
+        if statement.is_dml:
+            return (yield from run(statement, values))
+        if statement is not split.query and not split.is_random:
+            raise NeedsServer("nodes may count its rowids differently")
+        try:
+            found = yield from run(statement, values)
+            check_texts(found.rows)
+        except OperationalError as error:
+            if "UTF-8" in str(error):  # the server can copy such a text, but it cannot travel
+                raise NeedsServer(str(error)) from None
+            raise
+        if split.uses_rowid and len(found.rows) <= 1:
+            raise NeedsServer("one constant serves, and needs no rowid")
+        return found
+
+    try:
+        if split.is_random:
+            is_wanted = options.freeze and bool(rows)
+        else:
+            is_wanted = yield from _saves_dry_runs(session, transaction, split, rows, options)
+        if is_wanted:
+            return (yield from run_split(session, transaction, split, rows, run_exactly))
+    except NeedsServer:
+        pass
+    return None
+
+
+def _saves_dry_runs(
+    session: Session, transaction: Transaction, split: Split, rows: Rows, options: CallOptions
+) -> Flow[bool]:
+    """Return whether the sandbox can probably run the write of constants. Raises NeedsServer."""
+    write, schema, log = split.statement.tree, split.schema, transaction.log
+    assert isinstance(write, tree.Write)
+    if len(rows) != 1 or session.is_pipelined or transaction.migration or log.changes_schema:
+        return False
+    if not transaction.workspace_for(schema).is_intact(write.target.name.folded):
+        return False
+    width = split.width
+    sandbox = WritePlan.of(split.write(rows[0], [], width)[0], schema).sandbox
+    if isinstance(sandbox, str):
+        return False
+    if is_found_by_key(write, schema) and not (isinstance(write, tree.Update) and write.from_):
+        return True
+    # This is only an estimate, so it need not see the transaction's writes, and nothing rests on it.
+    most = 1 if split.allows_one_row or sandbox.allows_one_row else _MOST_ROWS
+    size = plan(split.statement.variant(split.size_query(width, most)), schema)
+    prepared = prepare(session, size, [split.query_values(rows[0])], options)
+    try:
+        answer = yield from send_query(session, [item(prepared.statement.text, prepared.values)])
+        [[count, length]] = answer.results[0].check().values
+    except DatabaseError as error:
+        if error.sqlite_errorname is None:
+            raise
+        return False  # the write itself tells whether it has this error
+    return bool(count <= most and length <= _MOST_BYTES)
+
+
+def add_outcome(total: Outcome, outcome: Outcome) -> None:
+    """Add the outcome of one more run."""
+    total.rowcount = -1 if outcome.rowcount < 0 else total.rowcount + outcome.rowcount
+    total.changes = outcome.changes
+    if total.total_changes is None or outcome.total_changes is None:
+        total.total_changes = None
+    else:
+        total.total_changes += outcome.total_changes
+    if outcome.lastrowid is not None or outcome.pending_rowid is not None:
+        total.lastrowid, total.pending_rowid = outcome.lastrowid, outcome.pending_rowid

@@ -1,0 +1,443 @@
+"""Read inside a transaction.
+
+A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
+the workspace, or else in a dry run. The log records each result with the regions that it depends on.
+The commit validates them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import filterfalse
+
+from pyrqlite._database.delivery.dry_run import DryRun
+from pyrqlite._database.prepare import Prepared
+from pyrqlite._database.reads.query import (
+    decode,
+    read,
+    read_plain,
+    read_rows,
+    send_read,
+    writing_query_error,
+)
+from pyrqlite._database.reads.snapshot import Snapshot
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._plan.conflicts.predicate import Cover, Row
+from pyrqlite._plan.conflicts.read_write_sets import (
+    ONLY_SCHEMA,
+    UNKNOWN,
+    Access,
+    access_of_key_check,
+)
+from pyrqlite._plan.conflicts.regions import is_unspecified_rows
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._replica.optimistic_reads import read_file
+from pyrqlite._replica.replica_reads import refresh_local
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import sees_writes, shows_schema
+from pyrqlite._sql.schema import Objects, Schema, of_user
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in
+from pyrqlite._sql.statement import Query, Statement
+from pyrqlite._transaction.log.digest import Told, size_of
+from pyrqlite._transaction.log.read_set import VersionProbe
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Step, repeated_rows
+from pyrqlite._transaction.log.version_probe import take_probe
+from pyrqlite._transaction.statements.speculative_execution import read_locally
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.workspace.predicate_queries import (
+    IN_PASSING,
+    fetch_item,
+    fetched_rows,
+    send_as_one,
+)
+from pyrqlite._transport.sans_io import Flow, RequestKind
+from pyrqlite.errors import DatabaseError, OperationalError
+
+_AT_LEADER = RequestKind.READ
+# Each write changes its result.
+_WRITES_SO_FAR = "SELECT total_changes(), schema_version FROM pragma_schema_version"
+
+
+def read_in(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a query as part of a transaction."""
+    return _Read(session, transaction, prepared).run(options)
+
+
+def validates_own_rows(log: Log) -> bool:
+    """Return whether a read of what the transaction has written is validated even at READ COMMITTED.
+
+    Other databases lock these rows. Without that, two clients run `n = n + 1` and read the same n. Rows that were
+    only inserted depend on nothing that others could change.
+    """
+    return any(write.access.read_set for write in log.writes)
+
+
+def _after_writes(
+    transaction: Transaction, items: Sequence[Item], *, may_write: bool = False
+) -> Flow[DryRun]:
+    """Run a read after the writes. Its clock is the one before them: on a tracked table they move it."""
+    if may_write:
+        found = yield from _unless_it_writes(transaction, items)
+    else:
+        found = yield from transaction.run_after_writes(items)
+    if items[0] == version_table.CLOCK:
+        found.results[0].check().values[0][0] = found.time
+    return found
+
+
+def _unless_it_writes(transaction: Transaction, items: Sequence[Item]) -> Flow[DryRun]:
+    """Raise NotSupportedError if a read writes. A dry run allows that, but the commit would not repeat it."""
+    found = yield from transaction.run_after_writes([_WRITES_SO_FAR, *items, _WRITES_SO_FAR])
+    before, *results = found.results
+    before.check()
+    if len(results) > len(items) and results.pop().check().values != before.values:
+        raise writing_query_error()
+    return found._replace(results=results)
+
+
+class _Read:
+    """One query of a transaction."""
+
+    def __init__(self, session: Session, transaction: Transaction, prepared: Prepared) -> None:
+        self._session, self._transaction, self._prepared = session, transaction, prepared
+        self._log = log = transaction.log
+        plan = prepared.completed
+        assert type(plan) is ReadPlan
+        self._access = access = plan.access_for(prepared.given)
+        # FOR UPDATE and the query of a split write prevent a lost update at READ COMMITTED too.
+        self._is_for_update = prepared.original.locks or transaction.is_splitting
+        # The commit validates it.
+        self._is_logged = log.is_serializable or self._is_for_update
+        # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
+        self._seed = plan.seed if log.is_serializable else None
+        self._cover: Cover | None = None
+        self._fetched: Sequence[Row] = ()
+        # What is read together with the query, and the places of the parts. After the clock comes the query for
+        # the keys of the rows that it meets, if its condition does not name them.
+        self._lead: list[Item] = [version_table.CLOCK]
+        self._keys = None if access.keys is None else self._add(access.keys)
+        # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
+        is_count = plan.counts_objects and self._is_logged
+        self._objects = self._add(SCHEMA_QUERIES[0]) if is_count else None
+        self._row: int | None = None
+        self._was_exact = False
+
+    def _add(self, statement: Item) -> int:
+        self._lead.append(statement)
+        return len(self._lead) - 1
+
+    @property
+    def _query(self) -> Query:
+        prepared = self._prepared
+        return Query(prepared.original, prepared.statement, prepared.values)
+
+    def run(self, options: CallOptions) -> Flow[Outcome]:
+        """Return its rows, and add them or its error to the log."""
+        transaction, prepared, read_set = self._transaction, self._prepared, self._access.read_set
+        if prepared.original.locks:
+            # All readers of a table share some regions. Those of other rows need not wait.
+            yield from transaction.lock.acquire_rows(
+                frozenset(filterfalse(is_unspecified_rows, read_set))
+            )
+        if not self._log.has_changed(read_set):
+            local, outcome = self._session.database.local, None
+            if local is not None and options.allows_local and transaction.accepts_file():
+                outcome = self._ask_file(query := self._query, options)
+                if outcome is None and (
+                    yield from refresh_local(self._session, local, query, options)
+                ):
+                    outcome = self._ask_file(query, options)
+            outcome = outcome or (yield from self._ask_server(options))
+            if outcome is not None:
+                return outcome
+        if not self._is_logged:
+            self._is_logged = (
+                validates_own_rows(self._log) or prepared.completed.shows_implicit_rowid
+            )
+        try:
+            return (yield from self._in_sandbox(options))
+        except NeedsServer as reason:
+            transaction.dry_runs.set_cause(prepared.original.text, reason, self._access)
+        return (yield from self._in_dry_run(options))
+
+    def _ask_file(self, query: Query, options: CallOptions) -> Outcome | None:
+        plan, needs_one_time = self._prepared.completed, self._transaction.needs_one_time()
+        assert type(plan) is ReadPlan
+        return read_file(
+            self._session,
+            self._log,
+            plan,
+            query,
+            self._access,
+            options,
+            needs_one_time=needs_one_time,
+        )
+
+    def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
+        """Return the rows of a plain read; None if that could miss a write of the transaction."""
+        session, log, access, snapshot = (
+            self._session,
+            self._log,
+            self._access,
+            self._new_snapshot(),
+        )
+        sent, probe = _before_stored(session, self._transaction, options, snapshot)
+        try:
+            try:
+                outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
+                outcome = outcome or (yield from read(session, self._query, sent, snapshot))
+            finally:
+                _after_stored(session, log, sent, snapshot, probe)
+        except DatabaseError as error:
+            # The transaction may have replaced the value that the query fails for.
+            if snapshot.answered and log.has_changed(access.wide):
+                return None
+            self._add_error(error, snapshot, follows_writes=False)
+            raise
+        if self._keys is not None and log.writes:
+            met = access.with_keys(snapshot.results[self._keys].check().values)
+            if log.has_changed(met):
+                return None
+        if self._is_logged:
+            step = self._add_step(outcome, snapshot, options, follows_writes=False)
+            if self._seed is not None:
+                self._sow(self._seed, outcome, snapshot, step)
+        return outcome
+
+    def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
+        prepared = self._prepared
+        if self._keys is not None and self._is_for_update and not self._log.is_serializable:
+            raise NeedsServer("it locks rows that it does not find by their keys")
+        outcome = yield from read_locally(self._transaction, prepared, self._access, options)
+        if self._is_logged and not self._log.is_serializable:
+            self._add_step(outcome, Snapshot(), options, follows_writes=True)
+        return outcome
+
+    def _in_dry_run(self, options: CallOptions) -> Flow[Outcome]:
+        snapshot = Snapshot(self._lead[: self._row] if self._is_logged else ())
+        plan, spools = self._prepared.completed, options.batch_rows > 0
+        assert type(plan) is ReadPlan
+        run = partial(_after_writes, self._transaction, may_write=plan.has_unknown_calls)
+        try:
+            outcome = yield from read_rows(self._session, self._query, run, snapshot, spools=spools)
+        except DatabaseError as error:
+            self._add_error(error, snapshot, follows_writes=True)
+            raise
+        if self._is_logged:
+            self._add_step(outcome, snapshot, options, follows_writes=True)
+        return outcome
+
+    def _new_snapshot(self) -> Snapshot:
+        log, database, seed = self._log, self._session.database, self._seed
+        if not (self._is_logged or (self._keys is not None and log.writes)):
+            return Snapshot()
+        if seed is not None and seed.row is None:
+            self._cover = seed.scan.only_cover(self._prepared.given[0])
+        if seed is None or self._cover is None:
+            return Snapshot(self._lead)
+        fetch = fetch_item(seed.scan.layout, self._cover, IN_PASSING, database.capabilities)
+        self._row, self._was_exact = self._add(fetch), database.capabilities.has_exact_json_reals
+        return Snapshot(self._lead)
+
+    @property
+    def _may_be_rounded(self) -> bool:
+        """Whether the fetch was made for new nodes, and an old one has shown up since."""
+        return self._was_exact and not self._session.database.capabilities.has_exact_json_reals
+
+    def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
+        """Return the result as a part of the fetched row; None if the server has to run the query too."""
+        session, seed, cover, row = self._session, self._seed, self._cover, self._row
+        database, plan = session.database, self._prepared.completed
+        assert type(plan) is ReadPlan
+        # Only with a version table does the clock tell the version of the schema.
+        is_at_leader = options.read_kind.led and not (database.local or options.at_least)
+        if not (seed and seed.shown and cover and row and is_at_leader and database.clock.latest):
+            return None
+        width, columns = database.width(hash(self._prepared.statement.text)), plan.columns
+        if width.needs_own_query or columns is None:
+            return None
+        send = partial(send_read, session, options)
+        answer = yield from (
+            send(snapshot.items) if self._keys else send_as_one(send, snapshot.items)
+        )
+        results = snapshot.results = answer.results
+        if results[0].error is not None or results[0].values[0][1] != columns.schema_version:
+            return None
+        if self._may_be_rounded:
+            return None
+        try:
+            self._fetched = fetched_rows(cover, results[row])
+        except NeedsServer:
+            width.needs_own_query = True
+            return None
+        snapshot.answered = [(snapshot.items[row], results[row])]
+        rows = [tuple(seed.shown(self._fetched[0]))] if self._fetched else []
+        return Outcome(columns.described, rows, len(rows))
+
+    def _sow(self, seed: Seed, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
+        """Keep the rows for a later write."""
+        if type(outcome.rows) is SpooledRows or self._may_be_rounded:
+            return
+        rows: Sequence[Row] = outcome.rows
+        if self._session.has_text_factory:
+            try:
+                check_texts(rows)
+            except OperationalError:
+                return  # the sandbox cannot hold them
+        size = step.size
+        if self._fetched and seed.of_fetch:  # the step has their size
+            seed, rows = seed.of_fetch, self._fetched
+        elif self._cover is not None and self._row is not None and seed.of_fetch:
+            with suppress(NeedsServer):
+                rows = fetched_rows(self._cover, snapshot.results[self._row])
+                seed, size = seed.of_fetch, size_of(rows)
+        self._log.add_seed(seed, self._prepared.given[0], rows, step, size)
+
+    def _add_step(
+        self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool
+    ) -> Step:
+        """Add the result to the log. Without results in the snapshot, the sandbox has given it."""
+        database, log, prepared = self._session.database, self._log, self._prepared
+        access, completed, results = self._access, prepared.completed, snapshot.results
+        plan, width = completed.variant(prepared.statement), len(outcome.columns or ())
+        assert type(plan) is ReadPlan
+        repetition = plan.repetition(width, not database.capabilities.has_exact_json_reals)
+        read_again = partial(repeated_rows, width)
+        if self._objects is not None:
+            objects = _user_objects(results[self._objects])
+            read_again = partial(_repeated_count, objects, outcome.rows, width)
+        step = Step(
+            prepared.original.text,
+            access,
+            [*self._lead[1 : self._row], item(repetition, prepared.values)],
+            read_again,
+            outcome.rows,
+            database.clock.read(results[0]) if results else log.read_set.latest,
+            follows_writes,
+        )
+        step.is_ordered, step.is_ordinary = plan.is_ordered, completed.is_ordinary
+        step.size = size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows)
+        step.is_repeatable = not (
+            completed.is_volatile
+            or (not options.freeze and plan.calls.all)
+            or (follows_writes and log.shows_volatile(access))
+        )
+        keys = results[self._keys].values if results and self._keys is not None else ()
+        log.add_read(step, keys, is_partial=not (log.is_serializable or self._is_whole()))
+        return step
+
+    def _is_whole(self) -> bool:
+        """Return whether all of its result is validated, even at READ COMMITTED."""
+        prepared, access = self._prepared, self._access
+        is_by_key = self._keys is None and access.read_set != access.wide
+        return self._is_for_update or is_by_key or prepared.completed.shows_implicit_rowid
+
+    def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
+        if self._is_logged and any(result.error for _, result in snapshot.answered):
+            step = _answer_in(self._session, self._prepared, self._access, snapshot, follows_writes)
+            self._log.add_error(step, error)
+
+
+def _before_stored(
+    session: Session, transaction: Transaction, options: CallOptions, snapshot: Snapshot
+) -> tuple[CallOptions, VersionProbe | None]:
+    """Prepare a query without the writes of the transaction. Return its options, and the probe in its snapshot."""
+    if session.has_conflicted:
+        is_local = options.allows_local and session.database.local is not None
+        if is_local or options.read_kind is not _AT_LEADER:
+            # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
+            level = "weak" if transaction.log.has_used_data else "strong"
+            options = options.replace(level=level, freshness=None, freshness_strict=False)
+    probe = transaction.probe() if snapshot.items else None
+    if probe is not None:
+        snapshot.items = [*snapshot.items, probe.item]
+    return options, probe
+
+
+def _after_stored(
+    session: Session, log: Log, options: CallOptions, snapshot: Snapshot, probe: VersionProbe | None
+) -> None:
+    """Take what the answer to such a query has told in passing."""
+    results, is_answered = snapshot.results, bool(snapshot.answered)
+    if is_answered and not options.read_kind.led:
+        log.mark_follower_read()
+    if snapshot.items and results:
+        probed = results[len(snapshot.items) - 1] if is_answered and probe else None
+        is_of_leader = is_answered and options.read_kind is _AT_LEADER
+        take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
+
+
+def _user_objects(result: Result) -> Objects:
+    return of_user(objects_in(result.check().values[0][0]))
+
+
+def _repeated_count(objects: Objects, told: Told, width: int, results: Sequence[Result]) -> Told:
+    """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
+    return told if _user_objects(results[0]) == objects else repeated_rows(width, results)
+
+
+def read_plain_in(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
+    statement = prepared.statement
+    query = Query(prepared.original, statement, prepared.values)
+    access = _access_of_plain(transaction.log, statement, prepared.schema)
+    snapshot = Snapshot(() if access is None else [version_table.CLOCK])
+    is_changed = transaction.log.changes_schema or bool(
+        transaction.log.writes and sees_writes(statement)
+    )
+    if is_changed:
+        transaction.dry_runs.set_cause(statement.text, "only the server can answer it", ONLY_SCHEMA)
+        run = partial(_after_writes, transaction)
+        [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
+        outcome = decode(result)
+    else:
+        options, probe = _before_stored(session, transaction, options, snapshot)
+        try:
+            outcome = yield from read_plain(session, query, options, snapshot)
+        finally:
+            _after_stored(session, transaction.log, options, snapshot, probe)
+    if access is not None:
+        transaction.log.add_read(_answer_in(session, prepared, access, snapshot, is_changed))
+    return outcome
+
+
+def _access_of_plain(log: Log, statement: Statement, schema: Schema | None) -> Access | None:
+    """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
+    if not log.is_serializable:
+        return None
+    if shows_schema(statement):
+        return ONLY_SCHEMA
+    match statement.tree:
+        case tree.Pragma(name) as pragma if name.folded == "foreign_key_check":
+            # The cached schema may lack a table, and has none of the transaction's own DDL.
+            if pragma.argument is None or log.changes_schema:
+                return UNKNOWN
+            return access_of_key_check(pragma.argument, schema)
+    return None
+
+
+def _answer_in(
+    session: Session, prepared: Prepared, access: Access, snapshot: Snapshot, follows_writes: bool
+) -> Step:
+    """Return an error or the rows of a PRAGMA as a step, which the same statements can run again."""
+    items, results = zip(*snapshot.answered, strict=True)
+    time = session.database.clock.read(snapshot.results[0])
+    told = _errors_or_rows(results)
+    return Step(prepared.original.text, access, items, _errors_or_rows, told, time, follows_writes)
+
+
+def _errors_or_rows(results: Sequence[Result]) -> Told:
+    errors = [(result.error,) for result in results if result.error is not None]
+    return errors or [*map(tuple, results[-1].values)]

@@ -1,0 +1,273 @@
+"""Add writes to a transaction. Their results come from the workspace or a dry run; the commit applies them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pyrqlite._database.delivery.exactly_once import MOST_PREPARATIONS
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.prepare import Prepared, Rows, prepare
+from pyrqlite._database.schema_loader import schema_in
+from pyrqlite._database.state.outcome import PendingRowid
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.writes.key_reservation import KeyedRows, KeyTakenError, check_key_taken
+from pyrqlite._database.writes.write_batch import Batch, make_batch
+from pyrqlite._plan.effects.change_counters import NO_ROWID, set_rowid
+from pyrqlite._plan.packing.packed_returning import makes_key
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.provisional_values import check_use
+from pyrqlite._protocol.messages import Result, item
+from pyrqlite._sql.schema_queries import Changes
+from pyrqlite._sql.statement import StatementKind
+from pyrqlite._transaction.log.digest import Told
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
+from pyrqlite._transaction.statements.key_choice import (
+    assume_free,
+    choose_keys,
+    refuse_sequence_read,
+)
+from pyrqlite._transaction.statements.speculative_execution import write_locally
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.validation.deferred_rowids import count_up_rowid
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError, IntegrityError, NotSupportedError, ProgrammingError
+
+
+def write_in(
+    session: Session,
+    transaction: Transaction,
+    plan: WritePlan,
+    rows: Rows,
+    options: CallOptions,
+) -> Flow[Outcome]:
+    """Add a write to the transaction, and return its result. It is run once for each of the `rows`.
+
+    If the statement fails, or changes fewer rows than expected, perhaps another client has changed what the
+    transaction has read. Then this conflict is the error that the application has to know of.
+    """
+    log = transaction.log
+    if plan.resolution or log.keys.taken or log.provisional:
+        _check_possible(log, plan, rows)
+    if not rows:
+        return Outcome(rowcount=0)
+    preparations = 1
+    while True:
+        if plan.keys is None or plan.keys.has_keys(rows):
+            keyed = KeyedRows(plan, rows)
+        else:
+            keyed = yield from choose_keys(session, transaction, plan, rows)
+        prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
+        write = _new_write(session, log, plan, keyed, prepared, options)
+        try:
+            outcome = yield from write_locally(
+                session, transaction, write, prepared, options, keyed
+            )
+            if outcome is None:
+                outcome = yield from _run_write(
+                    session, transaction, write, prepared, options, keyed
+                )
+            break
+        except KeyTakenError as taken:
+            session.database.row_keys.clear()
+            log.keys.forget_last()
+            if (preparations := preparations + 1) > MOST_PREPARATIONS:
+                raise taken.error from None
+        except IntegrityError:
+            yield from transaction.check_consistent()
+            raise
+    if keyed.keys:
+        assume_free(session, transaction, plan, keyed.keys)
+    _record(log, write, plan, len(rows), outcome)
+    if 0 <= outcome.rowcount < len(rows):
+        yield from transaction.check_consistent()
+    return outcome
+
+
+def _check_possible(log: Log, plan: WritePlan, rows: Rows) -> None:
+    """Raise NotSupportedError if the commit could not do what a write does now."""
+    refuse_sequence_read(log, plan)
+    if plan.resolution == "FAIL":
+        raise NotSupportedError(
+            "OR FAIL keeps what was done before the failure, which no commit can repeat: use OR ABORT, or an "
+            "autocommit connection"
+        )
+    if rows:
+        check_use(plan, log.provisional)
+
+
+def _record(log: Log, write: Write, plan: WritePlan, runs: int, outcome: Outcome) -> None:
+    """Complete the outcome of the last write, and record it. Its rowid can be found when the program asks."""
+    if write.is_volatile or log.provisional:
+        log.add_provisional(plan)
+    if write.is_dml and not outcome.is_complete:
+        outcome.infer_changes(plan.counts, runs)
+        outcome.infer_rowid(plan.counts)
+    if write.has_result:
+        write.rowcount = outcome.rowcount
+    if outcome.pending_rowid is not None:
+        write.rowid = outcome.pending_rowid
+        count_up_rowid(log.writes, plan.appended_table, outcome.rowcount)
+
+
+def is_deferrable(session: Session, plan: Plan) -> bool:
+    """Return whether a statement copies rows in a migration, so that dry runs may leave it out."""
+    return (
+        session.is_migrating
+        and isinstance(plan, WritePlan)
+        and plan.copies_rows
+        and plan.access.wide.has_known_tables
+    )
+
+
+def _new_write(
+    session: Session,
+    log: Log,
+    original: WritePlan,
+    keyed: KeyedRows,
+    prepared: Prepared,
+    options: CallOptions,
+) -> Write:
+    """Return the step of a write that has not run yet."""
+    plan, completed = keyed.plan, prepared.completed
+    write = Write(original.statement.text, completed.access_for(prepared.given))
+    write.has_result, write.is_ordinary = not session.pipelines, original.is_ordinary
+    write.is_dml, write.schema = plan.statement.is_dml, plan.schema
+    write.changed, write.own_key = plan.changed_columns, keyed.column
+    write.key_changes = plan.key_changes.bind(keyed.rows, keyed.keys)
+    write.is_volatile = completed.is_volatile or not options.freeze
+    if options.freeze:
+        write.steady_table = original.steady_table
+    if not write.is_dml and plan.statement.kind is StatementKind.DEFINITION:
+        write.definition, write.has_missed_rows = plan.statement, bool(log.deferred)
+    if session.is_migrating and is_deferrable(session, original):
+        log.defer(write)
+    return write
+
+
+# Dry runs
+
+
+def _run_write(
+    session: Session,
+    transaction: Transaction,
+    write: Write,
+    prepared: Prepared,
+    options: CallOptions,
+    keyed: KeyedRows,
+) -> Flow[Outcome]:
+    """Add a write with the result of a dry run."""
+    statement, schema = prepared.statement, prepared.schema
+    try:
+        batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
+    except ProgrammingError:
+        # The table of its RETURNING is missing. The server has to say so: then the commit validates that.
+        write.items = [item(statement.without_returning, prepared.values)]
+        yield from _run(session, transaction, write, Batch([*write.items]).outcome, keyed, False)
+        raise
+    write.items = batch.items
+    is_copy = keyed.plan.copies_rows and not batch.returns_rows
+    has_primary_key = makes_key(statement, schema)
+
+    def read_result(results: Sequence[Result]) -> Outcome:
+        outcome = batch.outcome(results)
+        is_copied = is_copy and outcome.rowcount > 1
+        # If SQLite makes the key at the commit, it may be another one than in the dry run.
+        return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
+
+    # Of many rows no key is shown, so it does not matter who makes them.
+    is_certain = keyed.plan.is_certain(has_own_keys=bool(keyed.keys) or not prepared.is_single)
+    outcome = yield from _run(session, transaction, write, read_result, keyed, is_certain)
+    transaction.add(write)
+    return outcome
+
+
+def _run(
+    session: Session,
+    transaction: Transaction,
+    write: Write,
+    read_results: Callable[[Sequence[Result]], Outcome],
+    keyed: KeyedRows,
+    is_certain: bool,
+) -> Flow[Outcome]:
+    """Run a write after the earlier ones, note its result in it, and return its outcome.
+
+    If it `is_certain`, each successful run has the same result. In a pipeline it is not run. After DDL the same
+    request also asks for the new schema.
+    """
+    if not write.has_result:
+        return Outcome()
+    log, request = transaction.log, SqlRequest()
+    own = request.extend(write.items)
+    known = transaction.schema or session.database.schema_cache.schema
+    changes = Changes(known) if write.changes_schema else None
+    described = request.extend([changes.item] if changes else ())
+    found = yield from transaction.run_after_writes(request.items)
+    results, read = found.results[own], partial(_rows_of, read_results)
+    try:
+        outcome = read_results(results)
+    except DatabaseError as error:
+        check_key_taken(keyed, error)
+        items = write.items[: len(results)]  # a dry run ends with the statement that fails
+        failed = Step(write.statement, write.access, items, read, read(results), found.time, True)
+        log.add_error(failed, error)
+        raise
+    write.read, write.told, write.time, write.follows_writes = read, read(results), found.time, True
+    write.is_repeatable = not (outcome.rows and log.returns_volatile(write))
+    if not is_certain:
+        log.add_result(write)
+    elif write.is_dml:
+        log.assume(write, write.access.wide)
+    if changes and (answers := found.results[described]):
+        write.schema_after = schema_in(changes, answers[0])
+    return outcome
+
+
+def find_rowid(
+    session: Session, transaction: Transaction | None, pending: PendingRowid
+) -> Flow[None]:
+    """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
+    if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
+        return
+    log = transaction.log
+    place = next((n for n, each in enumerate(log.writes) if each.rowid is pending), None)
+    if place is None:
+        return
+    transaction.check_usable()
+    write = log.writes[place]
+    if write.is_deferred:
+        log.deferred.end()
+    request = SqlRequest()
+    request.extend([BEGIN_UNDONE, *set_rowid()])
+    own = request.extend(write.items)
+    request.extend([*END_UNDONE, "SELECT last_insert_rowid()"])
+    found = yield from transaction.run_after_writes(request.items, log.writes[:place])
+    for result in found.results[own]:
+        if result.error is not None:
+            yield from transaction.abort(error := write.failure(result.error))
+            raise error
+    told = _last_row(found.results)
+    step = Step(write.statement, write.access, request.items, _last_row, told, found.time, True)
+    write.rowid_step = step
+    log.add_result(step, is_wide=True)
+    if transaction.shows_one_state():
+        yield from transaction.abort_on_conflict(transaction.check_consistent())
+    [(rowid,)] = told
+    pending.resolve(None if rowid == NO_ROWID else rowid)
+
+
+def _last_row(results: Sequence[Result]) -> Told:
+    return [tuple(results[-1].check().values[0])]
+
+
+def _rows_of(
+    read_results: Callable[[Sequence[Result]], Outcome], results: Sequence[Result]
+) -> Told:
+    """Return the result of a write, or its error, in the form of rows."""
+    try:
+        outcome = read_results(results)
+    except DatabaseError as error:
+        return [(str(error),)]
+    return [(outcome.rowcount, outcome.lastrowid), *outcome.rows]

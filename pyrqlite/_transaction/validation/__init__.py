@@ -1,0 +1,1 @@
+"""The validation and write phases of optimistic concurrency control."""

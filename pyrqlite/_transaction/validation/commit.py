@@ -1,0 +1,267 @@
+"""Commit a transaction: apply its writes if nothing that it has read has changed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from pyrqlite import _monotonic
+from pyrqlite._database.delivery.exactly_once import (
+    LockedError,
+    NewerError,
+    OldSchemaError,
+    checked_notes,
+    retry_missing_table,
+    send_write,
+)
+from pyrqlite._database.delivery.write_request import WriteForm, may_join
+from pyrqlite._database.leases import Lock
+from pyrqlite._database.schema_loader import expected_definitions, expire_after_ddl
+from pyrqlite._database.state.session import Session
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._database.system_tables.version_table import assertion
+from pyrqlite._plan.binding.system_table_names import QUEUE, ROW_KEYS
+from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error
+from pyrqlite._replica.optimistic_reads import find_one_time
+from pyrqlite._transaction.log.read_set import SHOWN
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Step, Write
+from pyrqlite._transaction.validation.deferred_rowids import needs_reset, resolve_rowids
+from pyrqlite._transaction.validation.validate import has_doubts, too_busy, validate
+from pyrqlite._transaction.workspace.workspace import Workspace
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import (
+    DatabaseError,
+    OperationalError,
+    ProgrammingError,
+    RowcountWarning,
+    warn,
+)
+
+# Other clients may change the same names all the time, but not what was read.
+_MOST_ATTEMPTS = 30
+# After more conflicts it is faster if the next transaction takes a lock first.
+_ATTEMPTS_BEFORE_LOCK = 2
+# After more attempts the others have to wait. Else a transaction that reads a whole table might never end.
+_ATTEMPTS_BEFORE_DATABASE_LOCK = 10
+# Other programs do not note what they write. If the first read is older, the reads are repeated.
+_MAX_UNCHECKED_SECONDS = 0.02
+
+
+class Commit:
+    """The requests that commit one transaction."""
+
+    def __init__(self, session: Session, log: Log, workspace: Workspace | None, lock: Lock) -> None:
+        self._session, self._log, self._workspace, self._lock = session, log, workspace, lock
+        # How often the writes were refused because a region of the read set was newer.
+        self.conflicts = 0
+
+    def run(self) -> Flow[None]:
+        """Apply the writes and release the lock.
+
+        Raises SerializationError if the transaction would read something else now; then nothing is applied.
+        """
+        log = self._log
+        if self._workspace is not None and log.has_read_follower:
+            self._workspace.covers.leave_follower()  # no last look would follow a further fetch
+        if not log.writes:
+            if log.has_read_follower:
+                find_one_time(self._session, log)
+            if self._has_doubts or not log.read_set.has_one_time:
+                yield from self._validate()
+            yield from self._lock.release()
+            return
+        results = yield from self._apply_and_unlock()
+        if self._log.changes_schema:
+            yield from expire_after_ddl(self._session)
+        # Last, since a filter may make its warning an error.
+        _compare_counts(self._log, results)
+
+    @property
+    def _has_doubts(self) -> bool:
+        return has_doubts(self._log, self._workspace, SHOWN)
+
+    def _validate(self, steps: Iterable[Step] = (), *, replays: bool = False) -> Flow[int]:
+        return validate(self._session, self._log, self._workspace, steps, replays=replays)
+
+    def _last_look(self) -> list[Step]:
+        """Return the steps that may be stale although no version says so, which would be a lost update."""
+        log, read_set = self._log, self._log.read_set
+        recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
+        is_old = read_set.began is not None and read_set.began < recently
+        if not (is_old or log.has_read_follower):
+            return []
+        # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
+        steps = [
+            step
+            for step in read_set.steps(SHOWN)
+            if step.is_repeatable
+            and (step.access.tables or (step.is_local and step.binding))
+            and (
+                not (step.follows_writes and step.seen_at > recently)
+                or (step.is_local and log.has_read_follower)
+            )
+        ]
+        if self._workspace is not None and any(step.is_local for step in steps):
+            steps += self._workspace.covers.steps.values()
+        return steps
+
+    def _asserted(self, has_waited: bool) -> Flow[dict[Region, int]]:
+        """Validate what is in doubt, and return the versions that the commit has to assert."""
+        log = self._log
+        needs_look = has_waited or not self.conflicts
+        steps, replays = self._last_look() if needs_look else [], needs_replay(log)
+        if not (steps or replays or has_waited or self.conflicts or self._has_doubts):
+            return log.asserted()
+        time = yield from self._validate(steps, replays=replays)
+        if not replays:
+            return log.asserted()
+        regions = {EVERYTHING}
+        for step in log.statements:
+            if log.deferred and SCHEMA in step.access.write_set:
+                continue  # DDL shows no rows, and each conflict would cost a copy
+            regions |= step.access.wide if step.access.has_known_tables else step.access.read_set
+        return log.asserted() | dict.fromkeys(regions - {SCHEMA}, time)
+
+    def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
+        """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
+        session, log = self._session, self._log
+        items = [item for write in log.writes for item in write.items]
+        if log.checks_keys:
+            items.append(check_keys())
+        turn = self._lock.turn
+        if others := [each.id for each in self._lock.tickets if each is not turn]:
+            items.append(lock_tickets.release(others))
+        # Other transactions that read these regions conflict with this one.
+        # In the queue, the name of EVERYTHING is the lock of the database, which may be this one's own.
+        shared = log.read_set.shown_of(log.write_set) - {EVERYTHING}
+        schema = session.database.schema_cache.schema
+        asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
+        if asks_queue:
+            items.append(lock_tickets.count_waiting(shared))
+        results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
+        self._lock.abandon(is_deleted=True)
+        others_wait = asks_queue and bool(results[-1].rows_affected)
+        if (
+            self.conflicts > _ATTEMPTS_BEFORE_LOCK
+            or session.database.locks.count(shared)
+            or others_wait
+        ):
+            # Else a client that never conflicts takes no lock, and starves those that wait for one.
+            session.contended_names = shared
+        return results
+
+    def _apply_writes(self, items: Sequence[Item]) -> Flow[Sequence[Result]]:
+        """Send the writes and the statements for the queue, and return their results."""
+        log = self._log
+        answer = yield from self._send_writes(items)
+        if (error := first_error(answer.results)) is None:
+            resolve_rowids(log.writes, answer.results)
+            return answer.results
+        if (failure := _failure_in(log.writes, answer.results)) is not None:
+            if isinstance(failure, ProgrammingError) or not isinstance(failure, OperationalError):
+                # A write of a pipeline has failed, perhaps since something that was read has changed.
+                yield from self._validate()
+            raise failure
+        raise_violation(answer.results[-1].error or "")
+        raise error
+
+    def _expected_definitions(self) -> Fingerprint | None:
+        """Return what the commit asserts. It also finds out that others have begun to reserve keys."""
+        names = frozenset(self._log.schema.names)
+        if not self._session.database.has_table(ROW_KEYS):
+            names |= {ROW_KEYS}
+        return expected_definitions(self._log.schema.latest, names)
+
+    def _form(self) -> WriteForm:
+        """Return the statements around the writes. With a lock they go alone: others may be waiting for that."""
+        log, schema = self._log, self._session.database.schema_cache.schema
+        joins = not (self._lock.tickets or log.checks_keys) and may_join(schema, log.write_set)
+        return WriteForm(
+            schema,
+            self._expected_definitions(),
+            begins_with_write=log.writes[0].is_dml,
+            makes_rowid=log.writes[0].rowid is not None,
+            resets_rowid=needs_reset(log.writes),
+            joins=joins and all(write.is_dml for write in log.writes),
+        )
+
+    def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
+        """Send the writes; if something that was read is newer, validate it and send them again.
+
+        After `_ATTEMPTS_BEFORE_DATABASE_LOCK` the other clients have to wait meanwhile.
+        """
+        session, log = self._session, self._log
+        timeout = session.options.timeout
+        lock, has_waited = self._lock, False
+        while self.conflicts < _MOST_ATTEMPTS:
+            if self.conflicts >= _ATTEMPTS_BEFORE_DATABASE_LOCK:
+                yield from lock.acquire(lock_tickets.WHOLE_DATABASE)
+            asserted = yield from self._asserted(has_waited)
+            if session.state.foreign_keys is False and _may_meet_new_keys(log):
+                log.turn_keys_off()
+            turn = lock.turn_id
+            endpoint = EXECUTE
+            if log.has_keys_off or log.has_recursion:
+                endpoint = EXECUTE._replace(
+                    has_keys_off=log.has_keys_off, has_recursion=log.has_recursion
+                )
+            notes = checked_notes(session, log.write_set, assertion(asserted, waits=turn is None))
+            try:
+                return (
+                    yield from send_write(
+                        session, items, endpoint, timeout, notes, self._form(), turn
+                    )
+                )
+            except LockedError:
+                yield from lock.wait_for_turn()
+                has_waited = True
+            except NewerError as newer:
+                if isinstance(newer, OldSchemaError):
+                    session.database.expire_schema()
+                self.conflicts, has_waited = self.conflicts + 1, False
+                yield from lock.come_back()
+        raise too_busy()
+
+
+def _may_meet_new_keys(log: Log) -> bool:
+    """Return whether the server may enforce a foreign key that a write was not planned with."""
+    latest = log.schema.latest
+    if latest is None or not latest.enforces_foreign_keys:
+        return False
+    return any(write.schema is not latest for write in log.writes)
+
+
+def _failure_in(writes: Sequence[Write], results: Sequence[Result]) -> DatabaseError | None:
+    """Return the error of the first write that has failed; None if none has."""
+    owners = (write for write in writes for _ in write.items)
+    for write, result in zip(owners, results, strict=False):
+        if result.error is not None:
+            return write.failure(result.error)
+    return None
+
+
+def _compare_counts(log: Log, results: Sequence[Result]) -> None:
+    """Warn if the workspace has told another count than the commit had. An error would make programs repeat it."""
+    if results[0].rows_affected < 0:
+        return  # the answer was lost
+    end = 0
+    for write in log.writes:
+        start, end = end, end + len(write.items)
+        count = results[start].rows_affected
+        if end - start > 1:
+            count = sum([result.rows_affected for result in results[start:end]])
+        if count != write.rowcount and write.is_local and write.rowcount != -1:
+            warn(
+                f"the transaction is committed, but a write has changed {count} rows and its rowcount was "
+                f"{write.rowcount}: check the data. The statement: {write.statement}",
+                RowcountWarning,
+            )
+
+
+def needs_replay(log: Log) -> bool:
+    """Return whether the commit has to run the transaction again, since regions may not cover what it has seen."""
+    return not (log.is_ordinary or all(step.is_ordinary for step in log.statements))

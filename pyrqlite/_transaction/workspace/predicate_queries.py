@@ -1,0 +1,271 @@
+"""The queries for covers, the node that answers them, and their results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import chain, zip_longest
+
+from pyrqlite._database.state.session import CallOptions, Session, send_statements
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._plan.conflicts.predicate import Cover, Layout, Layouts, Limits, Row
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.packing.packed_query import unpack_rows
+from pyrqlite._protocol.capabilities import Capabilities
+from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item, loads
+from pyrqlite._sql.parameters import apply_templates, bind_stored
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._transaction.log.digest import encode
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.types import Value
+
+# Beyond these, a dry run is cheaper. The covers of one request share the second.
+_OF_ONE_COVER = Limits(rows=2000, bytes=1 << 20)
+_OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
+_LARGEST_SCALE = 64
+LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_COVER))
+# For covers that have given results already. A plain read may have brought their rows, of any size.
+FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
+_CHARACTERS_AT_ONCE = 1 << 18
+# For a row that no write has asked for yet.
+IN_PASSING = Limits(rows=1, bytes=8192)
+# A statement for several covers stays well within SQLite's limits for placeholders and columns.
+_VALUES_OF_STATEMENT, _MOST_COLUMNS = 10_000, 100
+_KEYS = f"{INTERNAL_PREFIX}keys"
+
+# The covers that one statement fetches, in the order of the values in its result.
+Group = Sequence[Cover]
+
+
+def scale_for(cost: int) -> int:
+    """Return by how much the limits grow once dry runs have cost as much as a fetch of so many rows."""
+    scale = 1
+    while cost >= 4 * scale * _OF_ONE_COVER.rows:
+        scale *= 4
+    return scale
+
+
+@lru_cache(64)
+def limits_for(covers: int, scale: int = 1) -> Limits:
+    """Return the limits for each of so many covers in one request."""
+    shares = (total // covers for total in _OF_ONE_REQUEST)
+    return Limits(
+        *(
+            min(pair) * min(scale, _LARGEST_SCALE)
+            for pair in zip(_OF_ONE_COVER, shares, strict=True)
+        )
+    )
+
+
+def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> Item:
+    """Return the statement that fetches a cover."""
+    text = layout.fetch_query(
+        cover.columns, cover.condition, limits, capabilities.has_exact_json_reals
+    )
+    return _item(text, cover.values)
+
+
+def fetch_items(
+    layouts: Layouts, covers: Sequence[Cover], limits: Limits, capabilities: Capabilities
+) -> tuple[list[Group], list[Item]]:
+    """Return the statements that fetch covers, and the covers of each."""
+    groups: list[Group] = []
+    items, is_exact = [], capabilities.has_exact_json_reals
+    for shapes in [[covers]] if len(covers) == 1 else _by_statement(covers):
+        queries = []
+        for each in shapes:
+            table, columns, values, condition, _ = each[0]
+            queries.append(layouts[table].fetch_query(columns, condition, limits, is_exact))
+        if len(shapes[0]) == 1:
+            groups.append(shapes[0])
+            items.append(_item(queries[0], values))
+        else:
+            groups.append([*chain.from_iterable(zip(*shapes, strict=True))])
+            items.append(_for_each(queries, shapes[0]))
+    return groups, items
+
+
+def _by_statement(covers: Iterable[Cover]) -> list[list[Sequence[Cover]]]:
+    """Return the covers of each statement, by their shapes. All its shapes have the same values, in the same order.
+
+    So keys travel once, even if several tables refer to them.
+    """
+    shapes: dict[tuple[object, ...], dict[bytes, Cover]] = {}
+    for cover in covers:
+        table, columns, values, condition, _ = cover
+        shapes.setdefault((table, columns, condition), {})[encode(values)] = cover
+    alone: list[list[Sequence[Cover]]] = []
+    shared: dict[tuple[bytes, ...], list[Sequence[Cover]]] = {}
+    for by_values in shapes.values():
+        keys = sorted(by_values)
+        width = len(by_values[keys[0]].values)
+        count = _VALUES_OF_STATEMENT // width if 0 < width <= _MOST_COLUMNS else 1
+        for start in range(0, len(keys), count):
+            part = tuple(keys[start : start + count])
+            found = [*map(by_values.__getitem__, part)]
+            if len(part) > 1 and len(shared.setdefault(part, [])) < _MOST_COLUMNS:
+                shared[part].append(found)
+            else:
+                alone.append([found])
+    return [*alone, *shared.values()]
+
+
+def _for_each(queries: Iterable[str], covers: Sequence[Cover]) -> Item:
+    """Return the statement with a row for the values of each cover, and a column for each query."""
+    width = len(covers[0].values)
+    bound = bind_stored([value for cover in covers for value in cover.values])
+    marks = ["?"] * len(bound.values)
+    for number, template in bound.templates.items():
+        marks[number - 1] = template.format("?")
+    rows = "),(".join(",".join(marks[at : at + width]) for at in range(0, len(marks), width))
+    columns = ", ".join(f"({_correlated(query)}) AS r" for query in queries)
+    return item(f"SELECT {columns} FROM (VALUES ({rows})) AS {_KEYS}", bound.values)
+
+
+@lru_cache(64)
+def _correlated(query: str) -> str:
+    """Return a query that takes its values from a row of VALUES.
+
+    The result of a function compares as a parameter does: unlike a column, it has no affinity and no collation.
+    """
+    edits = [
+        Edit(each.start, each.stop, f"ifnull({_KEYS}.column{each.number},NULL)")
+        for each in parse_once(query).placeholders.all
+    ]
+    return splice(query, edits)
+
+
+def _item(text: str, values: Sequence[Value]) -> Item:
+    for value in values:
+        if type(value) is not int and (type(value) is not str or "'" in value):
+            break
+    else:  # they travel as they are
+        return [text, *values]
+    bound = bind_stored(values)
+    if bound.templates:
+        text = apply_templates(text, parse_once(text).placeholders, bound.templates)
+    return item(text, bound.values)
+
+
+def fetch_statement(covers: Mapping[Cover, Layout], capabilities: Capabilities) -> Statement:
+    """Return an ordinary query of one row, with a value for each cover. The covers share its placeholders."""
+    is_exact = capabilities.has_exact_json_reals
+    queries = (
+        layout.fetch_query(each.columns, each.condition, LARGEST_LIMITS, is_exact)
+        for each, layout in covers.items()
+    )
+    return parse_once("SELECT " + ", ".join(f"({query}) AS r" for query in queries))
+
+
+def rows_in_value(layout: Layout, value: str | int) -> Sequence[Row]:
+    """Return the rows in one value of `fetch_statement`. Raises NeedsServer if they are too large."""
+    if not isinstance(value, str):
+        rows, size = LARGEST_LIMITS
+        raise NeedsServer(
+            f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
+        )
+    return unpack_rows([value])
+
+
+def send_as_one(
+    send: Callable[[Sequence[Item]], Flow[Answer]], items: Sequence[Item]
+) -> Flow[Answer]:
+    """Send CLOCK, the fetch of a cover by columns, and perhaps a probe as one statement.
+
+    The server then needs no transaction, and takes a fifth less time.
+    """
+    fetch, has_probe = items[1], len(items) > 2
+    # No version is NULL, so that marks the row of the fetch.
+    joined = [f"{version_table.CLOCK} UNION ALL SELECT r, NULL FROM ({fetch[0]})", *fetch[1:]]
+    if has_probe:
+        joined[0] += f" UNION ALL {items[2][0]}"
+        joined += items[2][1:]
+    answer = yield from send([joined])
+    [result] = results = answer.results
+    if result.error is not None:  # it does not say which part has failed
+        return (yield from send(items))
+    rows = result.values
+    fetched = [rows.pop(1)[:1]] if len(rows) > 1 and rows[1][1] is None else []
+    results.append(Result(None, [], fetched, None, 0, None))
+    if has_probe:
+        results.append(Result(None, [], rows[1:], None, 0, None))
+    del rows[1:]
+    return answer
+
+
+def ask_follower(
+    session: Session, items: Sequence[Item], options: CallOptions
+) -> Flow[Sequence[Result] | None]:
+    """Return the results of the clock and of fetches from any node; None if the leader has to be asked.
+
+    That is so unless reads with these options accept a follower, and it has all that this process knows of.
+    """
+    clock = session.database.clock
+    if options.read_kind.led:
+        return None
+    # Without `last_sent`, a client would conflict with its own last commit.
+    known = max(clock.latest, clock.last_sent, options.at_least or 0)
+    endpoint = options.read_endpoint._replace(is_transaction=True)
+    answer = yield from send_statements(
+        session, endpoint, items, options.timeout, options.read_kind
+    )
+    if first_error(answer.results) is not None or clock.read(answer.results[0]) < known:
+        return None
+    return answer.results
+
+
+def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
+    """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
+    return _rows(_text(cover, result, result.values[0][0] if result.values else None))
+
+
+def unpack_covers(
+    groups: Iterable[Group], results: Iterable[Result]
+) -> Flow[dict[Cover, list[Row] | str]]:
+    """Return the rows of each cover, or why there are none. Other tasks get their turns meanwhile."""
+    found: dict[Cover, list[Row] | str] = {}
+    work = 0
+    for covers, result in zip(groups, results, strict=False):
+        for cover, value in zip_longest(covers, chain.from_iterable(result.values)):
+            rows: list[Row] = []
+            try:
+                text = _text(cover, result, value)
+                for part in (text,) if len(text) < _CHARACTERS_AT_ONCE else _parts(text):
+                    rows += _rows(part)
+                    if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
+                        work = 0
+                        yield Sleep(0)
+                found[cover] = rows
+            except NeedsServer as reason:
+                found[cover] = str(reason)
+    return found
+
+
+def _rows(text: str) -> Sequence[Row]:
+    if text.rfind("[") == 0:  # one row, without a blob
+        return [tuple(loads(text))]
+    return unpack_rows([text])
+
+
+def _parts(text: str) -> Iterator[str]:
+    """Cut a text between its rows. JSON has no line break inside a value."""
+    start = 0
+    while (stop := text.find(",\n", start + _CHARACTERS_AT_ONCE)) >= 0:
+        yield text[start:stop]
+        start = stop + 2
+    yield text[start:]
+
+
+def _text(cover: Cover, result: Result, text: Value) -> str:
+    """Return the packed rows of a cover, given its value in a result; that is None if it has no row."""
+    if result.error is not None:
+        raise NeedsServer(f"the rows of {cover.table} cannot be fetched: {result.error}")
+    if text is None:
+        return ""
+    if type(text) is not str:
+        raise NeedsServer(f"it uses too many rows of {cover.table}, or too large ones")
+    if "\ufffd" in text:
+        raise NeedsServer(f"a text in {cover.table} is not valid UTF-8")
+    return text

@@ -1,0 +1,310 @@
+"""The covers of a transaction: fetch them, take them from its reads, and renew them."""
+
+from __future__ import annotations
+
+import marshal
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from pyrqlite._database.state.session import CallOptions, Session, send_query
+from pyrqlite._database.system_tables import version_table
+from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, layouts_of
+from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.spool import ScratchFile
+from pyrqlite._replica.optimistic_reads import fetch_from_file
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transaction.log.digest import encode, size_of
+from pyrqlite._transaction.log.read_set import Reliance
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import CoverStep
+from pyrqlite._transaction.log.version_probe import take_probe
+from pyrqlite._transaction.workspace.predicate_queries import (
+    FOR_VALIDATION,
+    Group,
+    ask_follower,
+    fetch_items,
+    limits_for,
+    send_as_one,
+    unpack_covers,
+)
+from pyrqlite._transaction.workspace.read_dependencies import Dependencies
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import OperationalError
+
+# Where the rows of covers are kept: in memory, and beyond a limit the wide ones in a temporary file.
+#
+# To give them up would make each later write a dry run, and a loop quadratic.
+
+_MOST_BYTES = 2 << 20
+# For a smaller row, its place in the file and its regions take as much memory as it does.
+_WIDE_ROW = 512
+
+
+class _RowsInFile(Sequence[Row]):
+    def __init__(self, file: ScratchFile, rows: Iterable[Row]) -> None:
+        self._file = file
+        self._spans = [file.append(marshal.dumps(tuple(row))) for row in rows]
+
+    def __len__(self) -> int:
+        return len(self._spans)
+
+    def __getitem__(self, place: int | slice) -> Any:
+        if isinstance(place, slice):
+            return [marshal.loads(self._file.read(span)) for span in self._spans[place]]
+        return marshal.loads(self._file.read(self._spans[place]))
+
+
+class KeptRows:
+    """The rows of all covers of a transaction."""
+
+    def __init__(self) -> None:
+        self._wide_bytes = 0
+        self.file: ScratchFile | None = None  # if they are too many for memory
+
+    def keep(self, rows: Sequence[Row], size: int) -> Sequence[Row]:
+        """Return what to keep for rows of so many bytes."""
+        if size <= _WIDE_ROW * len(rows):
+            return rows
+        self._wide_bytes += size
+        if self._wide_bytes <= _MOST_BYTES:
+            return rows
+        try:
+            self.file = self.file or ScratchFile()
+            return _RowsInFile(self.file, rows)
+        except OperationalError:  # a container may have no folder to write to
+            return rows
+
+
+# Rows whose keys begin with that of their parent, as the lines of an order do.
+
+
+class Family(NamedTuple):
+    """A foreign key in the first columns of a unique key. So an index finds all children of a parent."""
+
+    key: tuple[str, ...]  # sorted
+    parent: str
+    columns: Mapping[str, str]  # for each of the parent's, sorted, that of the child
+
+    def parent_of(self, child: Cover) -> Cover:
+        """Return the cover of the parent, given a cover by the key."""
+        values = [child.values[self.key.index(name)] for name in self.columns.values()]
+        return Cover(self.parent, tuple(self.columns), tuple(values))
+
+    def siblings_of(self, child: Cover) -> Cover:
+        """Return the cover of all children of that parent."""
+        columns = tuple(sorted(self.columns.values()))
+        return Cover(
+            child.table, columns, tuple([child.values[self.key.index(n)] for n in columns])
+        )
+
+
+def families_of(layout: Layout, schema: Schema) -> list[Family]:
+    """Return the families in which a table has the children."""
+    return [*_families(layout, schema)]
+
+
+def _families(layout: Layout, schema: Schema) -> Iterator[Family]:
+    for reference in layout.table.foreign_keys:
+        if (parent := schema.table(reference.parent)) is None:
+            continue
+        names = reference.parent_columns or [fold(each.name) for each in parent.primary_key]
+        columns = dict(sorted(zip(names, reference.columns, strict=False)))
+        for index in layout.table.unique_indexes:
+            first = {fold(name or "") for name in index.columns[: len(columns)]}
+            if (key := layout.key_of(index)) and {*reference.columns} == first < {*key}:
+                yield Family(key, reference.parent, columns)
+
+
+# After so many rows or statements, other tasks get their turn.
+WORK_BEFORE_PAUSE = 1000
+_MOST_COVERS = 5000  # in one request
+
+
+class NewRows(NamedTuple):
+    """What a second fetch has found for a cover."""
+
+    rows: Sequence[Row] | str  # or why there are none
+    has_same_keys: bool  # only other values differ
+
+
+class FetchedCovers:
+    """The rows that a transaction has of the server, without its own writes."""
+
+    def __init__(
+        self, session: Session, log: Log, schema: Schema, dependencies: Dependencies
+    ) -> None:
+        self._session, self._log, self._dependencies = session, log, dependencies
+        self._schema, self._layouts = schema, layouts_of(schema)
+        self.steps: dict[Cover, CoverStep] = {}
+        self.kept = KeptRows()
+        self._refused: dict[Cover, str] = {}  # with the reason
+        self.scale = 1  # of the limits for fetches
+        # The options of the running statement, if a follower or a local file may answer its fetches.
+        self.read_options: CallOptions | None = None
+        self._avoids_follower = False
+        # A cover is from an earlier read, and nobody has asked since whether it has changed.
+        self.has_old_seed = False
+
+    @property
+    def has_follower_rows(self) -> bool:
+        """Whether a node that may lack a write has given some of them."""
+        return self._log.has_read_follower and not self._avoids_follower
+
+    def leave_follower(self) -> list[CoverStep]:
+        """Ask only the leader from now on. Return all covers, which the caller has to validate."""
+        self._avoids_follower = True
+        if self._log.has_read_follower:
+            self._log.forget_seeds()
+        return [*self.steps.values()]
+
+    def doubted(self) -> list[CoverStep]:
+        """Return those that others may have changed."""
+        doubted = self._log.read_set.doubted(Reliance.WATCHED)
+        return [step for step in doubted if type(step) is CoverStep]
+
+    def raise_limits(self, scale: int) -> None:
+        """Let later fetches bring more, and try those again that were too large."""
+        self.scale, self._refused = scale, {}
+
+    def widened(self, cover: Cover) -> Cover:
+        """Return what to fetch for a cover. The children of a new parent need one fetch, not one each."""
+        if len(cover.columns) < 2 or cover in self.steps:
+            return cover
+        families: list[Family] = self._schema.keep(
+            families_of, self._layouts[cover.table], self._schema
+        )
+        for family in families:
+            if family.key == cover.columns:
+                parent = self.steps.get(family.parent_of(cover))
+                if (
+                    parent
+                    and not parent.rows
+                    and (wider := family.siblings_of(cover)) not in self._refused
+                ):
+                    return wider
+        return cover
+
+    def is_at_hand(self, cover: Cover) -> bool:
+        """Return whether a cover is among the `steps`, or a read has brought it. Raises NeedsServer."""
+        if cover in self._refused:
+            raise NeedsServer(self._refused[cover])
+        if cover in self.steps:
+            return True
+        if (seed := self._log.seeds.get(cover)) is None:
+            return False
+        read_set, read = self._log.read_set, seed.read
+        # A read that has run again may show the same, although other columns have changed.
+        if read.time != seed.time or read.is_void or read_set.is_doubted(read):
+            return False
+        time = max(seed.time, read_set.time or 0)
+        self._fill(CoverStep("", NO_ACCESS, is_local=True, cover=cover), seed.rows, time)
+        self.has_old_seed |= time < read_set.latest
+        return True
+
+    def _fill(self, step: CoverStep, rows: Sequence[Row], time: int) -> None:
+        step.size = size = size_of(rows)
+        step.rows, step.time = self.kept.keep(rows, size), time
+        self._dependencies.watch(self._layouts[step.cover.table], step)
+        self.steps[step.cover] = step
+
+    def fetch(self, missing: Sequence[Cover] = ()) -> Flow[None]:
+        """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
+        if len(missing) > _MOST_COVERS:
+            raise NeedsServer("it uses too many rows")
+        session, log, steps = self._session, self._log, self.steps
+        covers = log.seeds.with_siblings(missing)
+        if len(covers) > 1 or (covers and covers[0] in steps):
+            covers = [each for each in dict.fromkeys(covers) if each not in steps]
+        database, limits = session.database, limits_for(len(covers) or 1, self.scale)
+        groups, fetches = fetch_items(self._layouts, covers, limits, database.capabilities)
+        was_exact = database.capabilities.has_exact_json_reals
+        options = None if self._avoids_follower else self.read_options
+        answer = None
+        if database.local is not None and options is not None and options.allows_local:
+            answer = yield from fetch_from_file(session, database.local, log, fetches, options)
+        if answer is not None:
+            time, found = answer[0], (yield from unpack_covers(groups, answer[1]))
+        else:
+            probe = None if log.read_set.is_empty else log.read_set.probe()
+            items = (
+                [version_table.CLOCK, *fetches, probe.item]
+                if probe
+                else [version_table.CLOCK, *fetches]
+            )
+            results = None
+            if options is not None and covers:
+                results = yield from ask_follower(session, items, options)
+            is_of_leader = results is None
+            if results is not None:
+                log.mark_follower_read()
+            # Without a version table, the clock would fail the fetch too.
+            elif len(covers) == 1 and covers[0].columns and database.clock.latest:
+                results = (yield from send_as_one(partial(send_query, session), items)).results
+            else:
+                results = (yield from send_query(session, items)).results
+            found = yield from unpack_covers(groups, results[1:])
+            probed = results[len(items) - 1] if probe else None
+            time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
+        if was_exact and not database.capabilities.has_exact_json_reals:
+            return (yield from self.fetch(missing))  # an old node may have rounded the REALs
+        self.has_old_seed = False
+        for cover, rows in found.items():
+            if isinstance(rows, str):
+                self._refused[cover] = rows
+            elif cover not in steps:  # another task may have been faster
+                self._fill(CoverStep("", NO_ACCESS, is_local=True, cover=cover), rows, time)
+
+    # Validation
+
+    def refetch(self, steps: Sequence[CoverStep]) -> tuple[list[Group], list[Item]]:
+        """Return the statements that fetch covers again, after their groups. `find_changes` takes the results."""
+        covers = [*dict.fromkeys([step.cover for step in steps])]
+        return fetch_items(
+            self._layouts, covers, FOR_VALIDATION, self._session.database.capabilities
+        )
+
+    def find_changes(
+        self, steps: Sequence[CoverStep], groups: Sequence[Group], results: Sequence[Result]
+    ) -> Flow[dict[CoverStep, NewRows]]:
+        """Return the covers that have other rows now. Other tasks get their turns meanwhile."""
+        found = yield from unpack_covers(groups, results)
+        changes, work = dict[CoverStep, NewRows](), 0
+        for step in steps:
+            rows, layout = found[step.cover], self._layouts[step.cover.table]
+            if isinstance(rows, str) or len(rows) != len(step.rows):
+                changes[step] = NewRows(rows, has_same_keys=False)
+                continue
+            for start in range(0, len(rows), WORK_BEFORE_PAUSE):
+                part = slice(start, start + WORK_BEFORE_PAUSE)
+                if not _are_same(step.rows[part], rows[part]):
+                    changes[step] = NewRows(
+                        rows, _have_same_keys(layout, step.rows[part], rows[part])
+                    )
+                    if not changes[step].has_same_keys:
+                        break
+                if (work := work + len(rows[part])) >= WORK_BEFORE_PAUSE:
+                    work = 0
+                    yield Sleep(0)
+        return changes
+
+    def replace(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+        """Take the rows that covers have at this time."""
+        for step, (rows, _) in changes.items():
+            if isinstance(rows, str):
+                self._refused[step.cover], step.is_void = rows, True
+                self.steps.pop(step.cover, None)
+            else:
+                self._fill(step, rows, time)
+
+
+def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:
+    """Unlike `==`, this tells 1 from 1.0."""
+    return encode(tuple(before)) == encode(tuple(after))
+
+
+def _have_same_keys(layout: Layout, before: Sequence[Row], after: Sequence[Row]) -> bool:
+    return _are_same([*map(layout.key_values, before)], [*map(layout.key_values, after)])

@@ -1,0 +1,398 @@
+"""The workspace of a transaction: a sandbox that follows its log, and the covers that this needs.
+
+The state of the sandbox follows from the log and the covers. So one mechanism, `_catch_up`, does all of this: it
+runs what was put off, repairs the sandbox after an interruption, and validates the steps after a cover has changed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse
+from typing import TYPE_CHECKING, TypeVar
+
+from pyrqlite._database.state.session import Session
+from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._plan.conflicts.predicate import Cover, Row
+from pyrqlite._plan.fallback import NeedsServer, SandboxLost
+from pyrqlite._plan.sandboxing.supported_writes import redefined_table
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.log.digest import Digest
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.steps import Binding, CoverStep, SavepointStep, Step, Write
+from pyrqlite._transaction.workspace.predicate_queries import scale_for
+from pyrqlite._transaction.workspace.prefetch import WORK_BEFORE_PAUSE, FetchedCovers, NewRows
+from pyrqlite._transaction.workspace.read_dependencies import Dependencies
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import OperationalError
+
+# Keep sandboxes between transactions: to make their tables and hooks takes longer than most of them.
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
+
+_MOST_IDLE = 16
+
+
+def _new_pool(encoding: str) -> deque[TransactionSandbox]:
+    return deque(maxlen=_MOST_IDLE)
+
+
+def take_sandbox(schema: Schema, encoding: str, *, is_in_file: bool = False) -> TransactionSandbox:
+    """Return a sandbox without rows. Do not give one back that `is_in_file`: forked processes would share it."""
+    idle: deque[TransactionSandbox] = deque() if is_in_file else schema.keep(_new_pool, encoding)
+    try:
+        return idle.pop()
+    except IndexError:
+        from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox  # it imports apsw
+
+        return TransactionSandbox(schema, encoding, is_in_file=is_in_file)
+
+
+def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:
+    """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
+    with fork_barrier():  # a rollback is not a flow
+        sandbox.reset()
+    schema.keep(_new_pool, encoding).append(sandbox)
+
+
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.run_result import Attempt
+    from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
+
+T = TypeVar("T")
+
+# Each level of a join, of triggers or of a cascade is a request.
+_MOST_ROUNDS = 8
+_WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
+
+
+class _Missing(Exception):
+    """The sandbox cannot go on before these covers are fetched; with none, before a pause."""
+
+    def __init__(self, covers: Sequence[Cover] = ()) -> None:
+        self.covers = covers
+
+
+class Workspace:
+    """Gives the results of statements after the writes of a transaction."""
+
+    def __init__(self, session: Session, log: Log, schema: Schema) -> None:
+        self._session, self._log = session, log
+        self.schema = self._equal_schema = schema
+        self._capabilities = capabilities = session.database.capabilities
+        self._encoding, self.overridden = capabilities.encoding, capabilities.overridden
+        self._dependencies = Dependencies(log)
+        self.covers = FetchedCovers(session, log, schema, self._dependencies)
+        # A cover has changed, and the results of the steps were not compared since.
+        self.has_new_rows = False
+        self._sandbox: TransactionSandbox | None = None
+        # So many steps of the log are in the sandbox, and so many rows of the next one.
+        self._applied = self._applied_rows = 0
+        # What else it has: a step that is not in the log yet, or True after an interruption.
+        self._extra: Step | bool = False
+        self._work = 0
+        # The covers that a statement has missed, and that are not loaded yet; the next one last.
+        self._loading: tuple[Binding, list[Cover]] | None = None
+        # The tables that the first steps, so many, have dropped or altered, or written on the server alone.
+        self._disturbed: set[str | None] = set()
+        self._examined = 0
+        self._is_closed = False
+        self.cost = -1  # of the dry runs, as the limits of fetches know it
+        log.keep_all()
+
+    def close(self) -> None:
+        """Free the rows."""
+        sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
+        if sandbox is None or self._extra is True or sandbox.is_in_file:
+            return
+        if not self._log.changes_schema:  # else its schema is about to be old
+            give_back(self.schema, self._encoding, sandbox)
+
+    def check_schema(self, schema: Schema) -> None:
+        """Raise NeedsServer unless this schema is that of the workspace, except for the driver's own tables."""
+        if schema is not self._equal_schema:
+            if not schema.has_same_objects(self.schema):
+                raise NeedsServer("the schema has changed")
+            self._equal_schema = schema
+
+    @property
+    def has_old_server(self) -> bool:
+        """Whether a node may have an SQLite before 3.53."""
+        return not self._capabilities.has_exact_json_reals
+
+    def raise_limits(self, cost: int) -> None:
+        """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
+        self.cost = cost
+        if (scale := scale_for(cost)) != self.covers.scale:
+            self.covers.raise_limits(scale)
+            if any(each.binding and each.binding.refused_at for each in self._log.writes):
+                self._extra = True
+
+    # New steps. The caller adds each to the log, and then calls `accept`.
+
+    def run(self, step: Step) -> Flow[Attempt]:
+        """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
+        binding = step.binding
+        assert binding is not None
+        self._work += _WORK_OF_STATEMENT
+        # Else a loop that needs no server could not be cancelled.
+        if self._work > WORK_BEFORE_PAUSE:
+            yield from self._wait_for((), 0)
+        rounds = 0
+        while True:
+            sandbox = self._clean_sandbox()
+            if self._applied < len(self._log.steps) or self.has_new_rows:
+                sandbox = yield from self._catch_up()
+            try:
+                attempt = self._attempt(sandbox, binding, binding.rows)
+            except _Missing as missing:
+                covers = missing.covers
+            else:
+                # A query and a write that fails leave nothing behind.
+                self._extra = step if attempt.plan.target and not attempt.error else False
+                return attempt
+            rounds += bool(covers)
+            yield from self._wait_for(covers, rounds)
+
+    def define(self, write: Write) -> Flow[None]:
+        """Run DDL after all steps. Raises NeedsServer, and SerializationError."""
+        yield from self._with_sandbox(
+            lambda sandbox: self._define(sandbox, write, is_accepted=False)
+        )
+        self._extra = write
+
+    def shows_doubted(self, step: Step, attempt: Attempt) -> bool:
+        """Return whether others are known to have changed rows that a result may show."""
+        return self._dependencies.shows_doubted(step, attempt, self.covers.steps)
+
+    def accept(self, step: Step, attempt: Attempt | None = None) -> None:
+        """Take the step that has just run as the last one of the log, and have the commit validate its result."""
+        if attempt is not None:
+            told = attempt.told  # the program gets the rows, and they may be large
+            step.told = Digest.of(told, step.is_ordered) if attempt.rows else told
+            self._dependencies.record_result(step, attempt)
+        # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
+        extra = self._extra
+        if (extra is step or extra is False) and self._applied == len(self._log.steps) - 1:
+            self._applied += extra is step or type(step) is not Write
+            self._extra = False
+
+    def show_undone(self, steps: Iterable[Step]) -> None:
+        """Have the commit validate what the success of undone writes has shown."""
+        if self._log.is_serializable:
+            for step in steps:
+                self._dependencies.show_undone(step)
+
+    # The schema after DDL
+
+    def own_schema(self) -> Flow[Schema]:
+        """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
+        return self._with_sandbox(lambda sandbox: sandbox.describe())
+
+    def whole_tables(self) -> Flow[frozenset[str]]:
+        """Return the tables that the transaction has made, and all of whose rows are here."""
+        return self._with_sandbox(lambda sandbox: sandbox.whole_tables)
+
+    def is_intact(self, table: str) -> bool:
+        """Return whether a table is one of the server, and the sandbox has run all writes to it."""
+        for step in self._log.steps[self._examined :]:
+            if isinstance(step, Write) and not step.is_local:
+                ddl = step.definition
+                self._disturbed.update([redefined_table(ddl.tree)] if ddl else step.changed())
+        self._examined = len(self._log.steps)
+        return table in self.schema.tables and table not in self._disturbed
+
+    def _with_sandbox(self, action: Callable[[TransactionSandbox], T]) -> Flow[T]:
+        """Call a function after all steps. If that is interrupted, the sandbox is filled anew."""
+        sandbox = yield from self._catch_up()
+        self._extra = True
+        try:
+            result = action(sandbox)
+        except NeedsServer:
+            self._extra = False
+            raise
+        self._extra = False
+        return result
+
+    def _define(self, sandbox: TransactionSandbox, write: Write, *, is_accepted: bool) -> None:
+        assert isinstance(write.definition, Statement)
+        effect = sandbox.define(write.definition, is_accepted=is_accepted)
+        for name in effect.made:
+            self._dependencies.add_sources(name, effect.used)
+
+    # Validation
+
+    def replace_rows(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+        """Take the rows that covers have at this time. `compare` has to follow."""
+        if not changes:
+            return
+        self._extra = True
+        # After increments no result rests on the values, unless ROLLBACK TO makes the success of one a result.
+        self.has_new_rows |= bool(self._log.savepoints) or any(
+            self._dependencies.has_shown(step.cover.table) or not new.has_same_keys
+            for step, new in changes.items()
+        )
+        self.covers.replace(changes, time)
+
+    def compare(self) -> Flow[None]:
+        """Run the steps on new rows. Raises SerializationError if a result is another now."""
+        if self.has_new_rows:
+            yield from self._catch_up()
+
+    # The log
+
+    def _catch_up(self) -> Flow[TransactionSandbox]:
+        """Bring the sandbox to the end of the log. Raises SerializationError if a result is another now."""
+        place, rounds = 0, 0
+        while True:
+            sandbox = self._clean_sandbox()
+            if self._applied == len(self._log.steps):
+                self.has_new_rows = False
+                return sandbox
+            if place != self._applied:
+                place, rounds = self._applied, 0
+            step = self._log.steps[place]
+            try:
+                try:
+                    self._apply(sandbox, step)
+                except _Missing as missing:
+                    rounds += bool(missing.covers)
+                    yield from self._wait_for(missing.covers, rounds)
+            except NeedsServer:
+                assert isinstance(step, Step)
+                assert step.binding is not None
+                if step.is_local and step.told is not None:
+                    raise step.conflict() from None  # it could run before others changed its rows
+                step.binding.refused_at = self.covers.scale
+
+    def _clean_sandbox(self) -> TransactionSandbox:
+        """Return the sandbox with the first steps of the log, and nothing else."""
+        if self._is_closed:
+            raise OperationalError(
+                "the transaction was rolled back, by another task, while this statement ran: it has no effect"
+            )
+        needs_file = self.covers.kept.file is not None
+        if self._sandbox is None or needs_file > self._sandbox.is_in_file:
+            self._sandbox = take_sandbox(self.schema, self._encoding, is_in_file=needs_file)
+            self._applied, self._applied_rows, self._loading = 0, 0, None
+        elif self._extra is not False:
+            self._extra = True
+            self._sandbox.reset()
+            self._applied, self._applied_rows, self._loading = 0, 0, None
+        self._extra = False
+        if self._log.has_keys_off:
+            self._sandbox.enforce_foreign_keys(False)
+        steps = self._log.steps
+        while self._applied < len(steps):  # it need not follow what the server has answered
+            if type(step := steps[self._applied]) is not Step or step.is_local:
+                break
+            self._applied += 1
+        return self._sandbox
+
+    def _apply(self, sandbox: TransactionSandbox, step: Step | SavepointStep) -> None:
+        """Run the next step of the log, or a part of it."""
+        is_done = True
+        if isinstance(step, SavepointStep):
+            self._extra = True
+            if step.verb == "SAVEPOINT":
+                sandbox.savepoint()
+            else:
+                (sandbox.release if step.verb == "RELEASE" else sandbox.rollback_to)(step.depth)
+        elif self._is_needed(step):
+            self._work += _WORK_OF_STATEMENT
+            if self._work > WORK_BEFORE_PAUSE:
+                raise _Missing
+            is_done = self._apply_statement(sandbox, step)
+        if is_done:
+            self._applied, self._applied_rows = self._applied + 1, 0
+        self._extra = False
+
+    def _is_needed(self, step: Step) -> bool:
+        # At READ COMMITTED undone statements promise nothing.
+        is_forgotten = step.is_undone and not self._log.is_serializable
+        return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
+
+    def _apply_statement(self, sandbox: TransactionSandbox, step: Step) -> bool:
+        """Return whether that was all of it."""
+        binding = step.binding
+        if binding is not None and step.is_local and step.told is not None:
+            attempt = self._attempt(sandbox, binding, binding.rows)
+            if attempt.error is not None and isinstance(step, Write):
+                raise step.failure(str(attempt.error))
+            if not step.seal().matches(attempt.told):
+                raise step.conflict()
+            self._dependencies.record_result(step, attempt)
+            self._work += len(binding.rows)
+            return True
+        assert isinstance(step, Write)
+        if binding is not None and binding.refused_at < self.covers.scale:
+            return self._apply_rows(sandbox, binding)
+        self._extra = True
+        if step.definition is not None:
+            self._define(sandbox, step, is_accepted=True)
+        else:
+            sandbox.mark_stale(step.changed())
+        return True
+
+    def _apply_rows(self, sandbox: TransactionSandbox, binding: Binding) -> bool:
+        """Run some rows of a write whose result was certain, or has come from a dry run."""
+        rows = binding.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
+        attempt = self._attempt(sandbox, binding, rows)
+        if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
+            self._extra = False
+            raise NeedsServer("it fails here, but the transaction has accepted it")
+        self._dependencies.add_effect(attempt)
+        self._work += len(rows)
+        self._applied_rows += len(rows)
+        return self._applied_rows == len(binding.rows)
+
+    def _attempt(
+        self, sandbox: TransactionSandbox, binding: Binding, rows: Sequence[Row]
+    ) -> Attempt:
+        """Run a statement with the covers that are at hand. If it returns, the caller has to set `_extra`."""
+        covers = self.covers
+        self._extra = True
+        try:
+            if self._loading and self._loading[0] is binding:
+                self._load(sandbox, self._loading[1])
+            while (
+                attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
+            ).missing:
+                missing = [*dict.fromkeys(map(covers.widened, attempt.missing))]
+                unknown = [*filterfalse(covers.is_at_hand, missing)]
+                missing.reverse()
+                self._loading = binding, missing
+                if unknown:
+                    raise _Missing(unknown)
+                self._load(sandbox, missing)
+        except SandboxLost:
+            raise
+        except (_Missing, NeedsServer):
+            self._extra = False
+            raise
+        return attempt
+
+    def _load(self, sandbox: TransactionSandbox, covers: list[Cover]) -> None:
+        """Load the covers that a statement has missed, from the last one on, unless a fetch has failed."""
+        steps = self.covers.steps
+        while covers and (step := steps.get(covers[-1])) is not None:
+            if self._work > WORK_BEFORE_PAUSE:
+                raise _Missing
+            is_complete = sandbox.load(step.cover, step.rows)
+            self._dependencies.add_loaded(step)
+            self._work += len(step.rows)
+            if not is_complete:
+                raise _Missing
+            covers.pop()
+        self._loading = None
+
+    def _wait_for(self, covers: Sequence[Cover], rounds: int) -> Flow[None]:
+        if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
+            raise NeedsServer("its rows lead to ever more rows")
+        self._work = 0
+        if covers:
+            yield from self.covers.fetch(covers)
+        else:
+            yield Sleep(0)

@@ -1,0 +1,281 @@
+"""The default transport: it keeps urllib3's connections open, and sends one request after another on each.
+
+urllib3 makes the sockets and checks TLS. Its pool and response objects are not used: on one machine they take more
+time than all the rest of a request, and the driver does not need what they add. The head and the body of a request
+are sent in one piece: http.client sends two, which costs a system call on either side.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import select
+import socket
+import ssl
+import time
+import weakref
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from urllib3.connection import HTTPConnection
+from urllib3.exceptions import HTTPError
+from urllib3.util.wait import wait_for_read, wait_for_write
+
+from pyrqlite import _transport
+from pyrqlite._fork_safety import fork_barrier, with_lock
+from pyrqlite._transport import (
+    MAX_IDLE_SECONDS,
+    RESET_ON_CLOSE,
+    TransportOptions,
+    host_line,
+    is_timeout,
+    keep_alive,
+    reason,
+)
+from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
+from pyrqlite._transport.sans_io import (
+    PIECE,
+    Address,
+    AnswerLost,
+    NodeUnresponsive,
+    Request,
+    Response,
+)
+from pyrqlite._transport.sockets import close_if_own, identity_of, open_connection, wait_watched
+from pyrqlite.node import Node
+
+_SENT_AT_ONCE = 1 << 18
+# An idle connection takes so many bytes without waiting.
+_SMALL = 1 << 13
+_MOST_IDLE = 64  # for each node
+_CANCEL_INTERVAL = 0.01  # seconds
+
+
+class _Connection:
+    """A connection to a node, and the headers that all its requests share."""
+
+    def __init__(self, connection: HTTPConnection, node: Node, options: TransportOptions) -> None:
+        self.sock: socket.socket = connection.sock
+        keep_alive(self.sock)
+        self.idle_since = 0.0
+        self._identity = identity_of(self.sock)
+        # The finalizer keeps the socket, which would close its descriptor without a look.
+        self._finalizer = weakref.finalize(self, close_if_own, self.sock, self._identity)
+        self._finalizer.atexit = False  # other threads, and functions of `atexit`, may still use it
+        self._peer: tuple[object, ...] = ()
+        with contextlib.suppress(OSError):  # the node has reset it already
+            self._peer = self.sock.getpeername()[:2]
+        self._addresses: tuple[Address, ...] | None = None  # the last ones that had the peer
+        self.parser = ResponseParser(node)
+        self._timeout: float | None = self.sock.gettimeout()
+        # When the wait began, by `perf_counter`, and after how many seconds the driver's own time-out ends it.
+        self._began = 0.0
+        self._expected: float | None = 0.0
+        self._host = host_line(node)
+        self._has_tls = isinstance(self.sock, ssl.SSLSocket)
+        self._message = options.message
+        self._poll = select.poll() if hasattr(select, "poll") else None
+        if self._poll is not None:
+            self._poll.register(self.sock, select.POLLIN)
+
+    def close(self) -> None:
+        """Close the socket. While Python exits, a finalizer does not run."""
+        self._finalizer.detach()
+        close_if_own(self.sock, self._identity)
+
+    def is_usable(self, addresses: tuple[Address, ...] | None) -> bool:
+        """Return whether an idle connection can carry a request for one of these addresses."""
+        if addresses is not self._addresses and addresses is not None:
+            if self._peer not in [each[:2] for each in addresses]:
+                return False
+            self._addresses = addresses
+        return (
+            time.monotonic() - self.idle_since < MAX_IDLE_SECONDS
+            and identity_of(self.sock) == self._identity  # a daemon closes all descriptors
+            and not self.is_readable(0)
+        )
+
+    def is_readable(self, seconds: float) -> bool:
+        """Return whether the node sends something, or closes the connection, within so many seconds."""
+        if self._has_tls and self.sock.pending():  # type: ignore[attr-defined]
+            return True  # data that TLS has already read from the socket
+        if self._poll is not None:
+            return self._poll.poll(seconds * 1000) != []
+        return wait_for_read(self.sock, seconds)
+
+    def send(self, request: Request) -> Response:
+        """Send a request and return the response; raises OSError or InvalidResponse."""
+        pause = timeout = request.timeout
+        if request.watch is not None and not (timeout and timeout < _transport.PROBE_INTERVAL):
+            pause = _transport.PROBE_INTERVAL
+        if pause != self._timeout:
+            self.sock.settimeout(pause)
+            self._timeout = pause
+        self._began, self._expected = time.perf_counter(), pause
+        try:
+            if self._has_tls or len(request.body or b"") >= _SMALL:
+                self._write_in_pieces(request)
+            else:
+                self.sock.sendall(self._message(request, self._host))
+        except (BrokenPipeError, ConnectionResetError):
+            # If a node refuses a request, it answers before it has read all of it. Then the response counts.
+            self._expect_timeout(pause)
+        if request.is_cancelled is not None:
+            self._expect_timeout(timeout)
+            is_ready = partial(_unless_cancelled, self.is_readable, request.is_cancelled)
+            wait_watched(is_ready, 0.0, timeout, request.watch or (lambda: True))
+            self._expect_timeout(pause)
+        return self._read(request)
+
+    def _read(self, request: Request) -> Response:
+        """Feed the parser until it returns the response."""
+        parser = self.parser
+        parser.download = request.download
+        while True:
+            try:
+                piece = self.sock.recv(PIECE)
+            except TimeoutError as error:
+                self._wait(self.is_readable, request, error)
+            except ConnectionResetError:
+                if not parser.is_refusal:
+                    raise
+                return parser.end()
+            else:
+                if (response := parser.feed(piece) if piece else parser.end()) is not None:
+                    return response
+            self._expect_timeout(self._timeout)
+
+    def _wait(
+        self, is_ready: Callable[[float], bool], request: Request, error: TimeoutError
+    ) -> None:
+        """Go on waiting after the socket's time-out, for as long as the request's watch agrees."""
+        if request.watch is None or not is_timeout(error) or self.is_foreign(error):
+            raise error
+        waited = self._timeout or 0.0
+        self._expect_timeout(request.timeout and request.timeout - waited)
+        wait_watched(is_ready, waited, request.timeout, request.watch)
+
+    def _expect_timeout(self, seconds: float | None) -> None:
+        self._began, self._expected = time.perf_counter(), seconds
+
+    def is_foreign(self, error: BaseException) -> bool:
+        """Return whether a TimeoutError has come too early to be the driver's. A signal handler has raised it."""
+        # Coarse timers may end a wait a little early.
+        due = math.inf if self._expected is None else self._began + self._expected * 0.9 - 0.02
+        # If the tests of a program have frozen the clock, it tells nothing.
+        return is_timeout(error) and self._began < time.perf_counter() < due
+
+    def _write_in_pieces(self, request: Request) -> None:
+        unsent = memoryview(self._message(request, self._host))
+        while unsent:
+            try:
+                unsent = unsent[self.sock.send(unsent[:_SENT_AT_ONCE]) :]
+            except TimeoutError as error:
+                self._wait(partial(wait_for_write, self.sock), request, error)
+            self._expect_timeout(self._timeout)
+
+    def reset(self) -> None:
+        """Close with a reset, so that the kernel does not go on sending the request."""
+        if isinstance(self.sock, socket.socket):
+            with contextlib.suppress(OSError):
+                self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        self.close()
+
+
+def _unless_cancelled(
+    is_ready: Callable[[float], bool], is_cancelled: Callable[[], bool], seconds: float
+) -> bool:
+    """Return whether a socket gets ready within so many seconds; raises AnswerLost."""
+    end = time.monotonic() + seconds
+    while not is_ready(max(0.0, min(_CANCEL_INTERVAL, end - time.monotonic()))):
+        if is_cancelled():
+            raise AnswerLost("the program has cancelled the request")
+        if time.monotonic() >= end:
+            return False
+    return True
+
+
+class Urllib3Transport:
+    """Keeps connections open, and gives each to one thread at a time."""
+
+    _lock: Any
+
+    def __init__(self, options: TransportOptions) -> None:
+        self._options = options
+        # The connection that was used last is taken first.
+        self._idle = defaultdict[Node, list[_Connection]](list)
+        self._closed = False
+        # A forked process closes its copies. That sends nothing, so the parent can go on.
+        with_lock(self, Urllib3Transport._close_idle)
+
+    def send(self, node: Node, request: Request) -> Response:
+        if request.is_transfer:
+            with fork_barrier():
+                from pyrqlite._transport.file_transfer import Transfer
+
+            return Transfer(self._options).send(node, request)
+        kept = None if request.has_own_socket else self._take_idle(node, request.addresses)
+        connection = kept or self._connect(node, request)
+        try:
+            answer = connection.send(request)
+        except (OSError, HTTPError, InvalidResponse, NodeUnresponsive) as error:
+            connection.reset()
+            if connection.is_foreign(error):
+                raise
+            # What has happened to one socket has often happened to all.
+            while not request.has_own_socket and (other := self._take_idle(node)):
+                other.close()
+            if isinstance(error, NodeUnresponsive):
+                raise
+            text = reason(error, "answer", request.timeout)
+            raise AnswerLost(text, timed_out=is_timeout(error)) from error
+        except BaseException:
+            connection.reset()
+            raise
+        idle = self._idle[node]
+        is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
+        if not (is_needed and answer.reusable):
+            connection.close()
+        else:
+            connection.idle_since = time.monotonic()
+            idle.append(connection)
+        return answer
+
+    def _take_idle(
+        self, node: Node, addresses: tuple[Address, ...] | None = None
+    ) -> _Connection | None:
+        """Return an idle connection that the node has not closed, or None."""
+        idle = self._idle[node]
+        while idle:
+            try:
+                connection = idle.pop()
+            except IndexError:  # another thread took the last one
+                break
+            if connection.is_usable(addresses):
+                return connection
+            connection.close()
+        return None
+
+    @property
+    def has_idle_socket(self) -> bool:
+        """Whether some node has kept a connection open."""
+        for node, idle in list(self._idle.items()):
+            if connection := self._take_idle(node):
+                idle.append(connection)
+                return True
+        return False
+
+    def _close_idle(self) -> None:
+        idle, self._idle = self._idle, defaultdict(list)
+        for connections in list(idle.values()):
+            for connection in connections:
+                connection.close()
+
+    def _connect(self, node: Node, request: Request) -> _Connection:
+        return _Connection(open_connection(self._options, node, request), node, self._options)
+
+    def close(self) -> None:
+        self._closed = True
+        self._close_idle()

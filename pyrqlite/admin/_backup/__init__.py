@@ -1,0 +1,1 @@
+"""Backups, dumps and loads."""

@@ -1,0 +1,296 @@
+"""Backups and loads, as flows that blocking and asyncio connections run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import filterfalse
+from typing import BinaryIO
+
+from pyrqlite._cluster.failover import send_request, unknown_outcome
+from pyrqlite._database.delivery import database_name
+from pyrqlite._database.state.session import Session, send_statements
+from pyrqlite._database.writes.autocommit import invalidate_transactions
+from pyrqlite._plan.binding.system_table_names import CREATE, create
+from pyrqlite._protocol.endpoints import EXECUTE, QUERY, parameters_of
+from pyrqlite._protocol.error_mapping import request_error
+from pyrqlite._protocol.foreign_keys_off import (
+    NOTE_SETTING,
+    RESTORE_SETTING,
+    check_keys,
+    is_expected,
+    raise_violation,
+)
+from pyrqlite._protocol.messages import Item, parse_answer
+from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.script_file import ScriptFile
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response
+from pyrqlite.admin._backup.backup_files import (
+    FileDownload,
+    FileUpload,
+    Progress,
+    SourceFile,
+    StatementsUpload,
+)
+from pyrqlite.admin._node_operations import (
+    NodeChoice,
+    call_timeout,
+    send_to,
+    send_to_node,
+    with_origin,
+)
+from pyrqlite.errors import (
+    DatabaseError,
+    InterfaceError,
+    InternalError,
+    NoLeaderError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+)
+
+_FORMS = ("binary", "delete", "sql")
+# Sent before the file: it changes nothing, needs the same permission, and only the leader answers it.
+_NOTHING = b"-- pyrqlite looks for the leader"
+# What a node answers with status 500 if it has loaded nothing.
+_NOT_LOADED = ("store not open", "store not ready", "timed out enqueuing operation")
+_LOAD = Request(
+    "POST", "/db/load", None, RequestKind.WRITE, None, {"timeout": "30s"}, wants_redirect=True
+)
+
+
+@dataclass(frozen=True)
+class BackupFormat:
+    """The format of a backup. `tables` limits a backup as SQL to some tables; empty means all."""
+
+    fmt: str = "binary"
+    vacuum: bool = False
+    compress: bool = False
+    tables: Sequence[str] = ()
+
+    def __post_init__(self) -> None:
+        if self.fmt not in _FORMS:
+            raise InterfaceError(f"fmt={self.fmt!r} is not one of {', '.join(_FORMS)}")
+        if self.vacuum and self.fmt != "binary":
+            raise InterfaceError("only binary backups can be vacuumed: use fmt='binary'")
+        if self.tables and self.fmt != "sql":
+            raise InterfaceError(
+                "only a backup as SQL can be limited to some tables: use fmt='sql'"
+            )
+        if isinstance(self.tables, str):
+            raise InterfaceError("`tables` must be a list of names")
+
+    def request(self, *, is_for_leader: bool = True) -> Request:
+        """Return the request for such a backup."""
+        # The driver makes SQL from a binary backup. It also compresses: a follower that forwards a compressed
+        # backup does not end its answer.
+        parameters: dict[str, str | bool] = {
+            "fmt": "binary" if self.fmt == "sql" else self.fmt,
+            "vacuum": bool(self.vacuum),
+            "noleader": not is_for_leader,
+        }
+        return Request(
+            "GET",
+            "/db/backup",
+            None,
+            RequestKind.ADMIN,
+            None,
+            parameters,
+            wants_redirect=is_for_leader,
+        )
+
+
+def backup(
+    session: Session,
+    form: BackupFormat,
+    file: BinaryIO,
+    progress: Progress | None,
+    at: NodeChoice,
+    timeout: float | None,
+) -> Flow[int]:
+    """Copy the leader's database, or that of the node `at`, to a file; return the number of bytes."""
+    download = FileDownload(file, progress, compress=form.compress and form.fmt != "sql")
+    timeout = call_timeout(session, timeout)
+    request = form.request(is_for_leader=at is None)._replace(timeout=timeout, download=download)
+    yield from send_to(session, at, request)
+    download.finish()
+    return download.done
+
+
+def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
+    """Replace the database by a SQLite file, or run a file of SQL."""
+    timeout = call_timeout(session, timeout)
+    yield from send_file(session, upload, timeout)
+    yield from invalidate_transactions(session, timeout)
+    upload.finish()
+
+
+def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
+    """Have the leader load a file. The caller must invalidate the open transactions afterwards."""
+    source = upload.source
+    yield from _find_leader(session, timeout)
+    if session.options.name is not None:
+        yield from database_name.check(session)
+    request = _LOAD._replace(timeout=timeout, upload=upload)
+    if source.script is not None:
+        if source.script.settings or source.script.has_transactions:
+            # /db/load stops at the first error, and a second request might come late or never. /db/execute goes on
+            # after an error, so one entry of the log runs the file and restores the settings. It also ends a
+            # transaction that failed, which /db/load of rqlite 8.31 leaves open.
+            request = request._replace(
+                path=EXECUTE.path,
+                parameters=parameters_of(EXECUTE),
+                upload=(yield from _with_cleanup(session, upload, source.script, timeout)),
+            )
+        yield from _create_own_tables(session, sorted(source.script.tables & {*CREATE}), timeout)
+    try:
+        _check_loaded((yield from send_request(session.cluster, request)), source)
+    except OutcomeUnknownError as error:
+        raise _load_error(error, source) from error
+    finally:
+        session.database.expire_schema()
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Return whether a node has loaded nothing because it was not ready. The file can be sent again."""
+    cause = error.__cause__
+    return isinstance(cause, OutcomeUnknownError) and (cause.body or "").strip() in _NOT_LOADED
+
+
+def _find_leader(session: Session, timeout: float | None) -> Flow[None]:
+    request = _LOAD._replace(body=_NOTHING, kind=RequestKind.ADMIN, timeout=timeout)
+    try:
+        yield from send_request(session.cluster, request)
+    except NoLeaderError as error:
+        if "200 not leader" in str(error):
+            error.args = (
+                f"{error}. Before rqlite 8.36.14 a follower does not forward a load: name all nodes in the URL",
+            )
+        raise
+
+
+def _with_cleanup(
+    session: Session, upload: FileUpload, script: ScriptFile, timeout: float | None
+) -> Flow[StatementsUpload]:
+    """Return the script, and statements that leave the server's connection as it was, whether it fails or not."""
+    # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
+    before, cleanup = [], ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup()]
+    if "foreign_keys" in script.settings:
+        # The server has to find its setting itself: it may replay the entry after a start with another one.
+        before, cleanup = [NOTE_SETTING], [*cleanup, *RESTORE_SETTING]
+    if not script.children:
+        return StatementsUpload(upload, before, cleanup)
+    is_enforced = yield from _enforces_foreign_keys(session, timeout)
+    checks = [check_keys(quote_text(table)) for table in script.children if is_enforced]
+    # The file may end inside of a comment of either kind.
+    suffix = ";".join(["\n/**/", *checks, "COMMIT"])
+    return StatementsUpload(upload, before, cleanup, "PRAGMA foreign_keys=OFF;BEGIN;", suffix)
+
+
+def _enforces_foreign_keys(session: Session, timeout: float | None) -> Flow[bool]:
+    answer = yield from send_statements(
+        session, QUERY._replace(level="weak"), ["PRAGMA foreign_keys"], timeout, RequestKind.READ
+    )
+    return bool(answer.results[0].check().values[0][0])
+
+
+def _create_own_tables(
+    session: Session, tables: Sequence[str], timeout: float | None
+) -> Flow[None]:
+    """Create the driver's tables of a dump: its statements for them are skipped, but its triggers use them."""
+    if not tables:
+        return
+    items: list[Item] = [*map(create, tables)]
+    answer = yield from send_statements(
+        session, EXECUTE, items, timeout, RequestKind.REPEATABLE_WRITE
+    )
+    for result in answer.results:
+        result.check()
+
+
+def _check_loaded(response: Response, source: SourceFile) -> None:
+    try:
+        answer = parse_answer(response.body)
+    except InternalError as error:
+        raise unknown_outcome(response.node, str(error)) from error
+    if answer.error is not None:
+        raise request_error(answer.error, str(response.node))
+    for result in filterfalse(is_expected, answer.results):
+        try:
+            raise_violation(result.error or "")
+            result.check()
+        except DatabaseError as error:
+            applied = (
+                "nothing was applied"
+                if source.is_one_transaction
+                else "the statements before it may have been applied, those after it were not"
+            )
+            error.args = (f"{source.name}: {error} ({applied})",)
+            raise
+
+
+def _load_error(error: OutcomeUnknownError, source: SourceFile) -> DatabaseError:
+    """Return an error that says what may have happened to the database."""
+    said = (error.body or "").strip()
+    if said in _NOT_LOADED:
+        return request_error(said, error.node or "")
+    what = (
+        "the database may have been replaced, completely or not at all. It may also be replaced later, which would "
+        "undo what is written in the meantime"
+        if source.is_database
+        else "all of its statements may have been applied, or may be applied later"
+        if source.is_one_transaction
+        else "some or all of its statements may have been applied, or may be applied later"
+    )
+    error.args = (
+        f"it is unknown whether {source.name} was loaded ({error}): {what}. Look at the data before you write or "
+        "load again.",
+    )
+    return error
+
+
+def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | None) -> Flow[None]:
+    """Replace the database of a single node without using the log."""
+    if not upload.source.is_database:
+        raise ProgrammingError(
+            f"{upload.source.name} is not a SQLite file: boot() takes no other; use load() for SQL"
+        )
+    if at is None and len(session.options.nodes()) > 1:
+        raise InterfaceError("several nodes are known: say which one to boot with `node`")
+    if session.options.name is not None:
+        yield from database_name.check(session)
+    timeout = call_timeout(session, timeout)
+    request = Request("POST", "/boot", None, RequestKind.WRITE, timeout, upload=upload)
+    try:
+        if at is None:
+            yield from send_to_node(session, session.options.nodes()[0], request)
+        else:
+            yield from send_to(session, at, request)
+    except OperationalError as error:
+        raise _boot_error(error) from error
+    finally:
+        session.database.expire_schema()
+    upload.finish()
+
+
+_BOOT_REFUSALS = {
+    "not leader": "is not the leader: only a single node that leads itself can be booted",
+    "not single-node": "is in a cluster with others: use load()",
+    "EOF": "did not receive the file",
+}
+
+
+def _boot_error(error: OperationalError) -> OperationalError:
+    if error.http_status != 503:
+        return error
+    said = (error.body or "").strip()
+    reason = _BOOT_REFUSALS.get(said)
+    clearer = (
+        OperationalError(f"{error.node} {reason}; nothing was applied")
+        if reason is not None
+        else OutcomeUnknownError(
+            f"{error.node} failed while it loaded the database ({said}): it may have the old or the new one. "
+            "Look at the data"
+        )
+    )
+    return with_origin(error, clearer)

@@ -1,0 +1,470 @@
+"""Local files: those that backups are written to, and those that are loaded.
+
+Nothing here sends requests: a request takes a file as its upload or download.
+"""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import os
+import shutil
+import stat
+import tempfile
+import zlib
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+from pyrqlite._plan.effects.dump_order import filled_before_parents
+from pyrqlite._sql.schema import PLACEHOLDER_ID
+from pyrqlite._sql.script_file import ScriptFile, check_script, outline
+from pyrqlite._transport.sans_io import PIECE, LocalFailure
+from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size, is_sqlite
+from pyrqlite.errors import OperationalError, ProgrammingError
+
+if TYPE_CHECKING:
+    import apsw
+
+File = str | os.PathLike[str] | BinaryIO
+Progress = Callable[[int, int | None], object]
+
+_GZIP = b"\x1f\x8b"
+# An FTS4 index may lag behind the table that has its content. That harms no node, and a backup of it has to load.
+_STALE_INDEX = "malformed inverted index for FTS4"
+
+
+class FileDownload:
+    """Writes a backup to a file as it arrives, checks whether it is complete, and reports the progress."""
+
+    def __init__(
+        self, file: BinaryIO, progress: Progress | None, *, compress: bool = False
+    ) -> None:
+        self.done = 0
+        self.check = SqliteCheck()
+        self._file = file
+        self._packer = zlib.compressobj(wbits=31) if compress else None
+        self._progress = progress
+        self._length: int | None = None
+        self._start: int | None = None
+
+    def begin(self, length: int | None) -> None:
+        with _local():
+            if self._start is None:
+                self._start = self._file.tell() if self._file.seekable() else 0
+            elif self.done:
+                self._go_back()
+        self.done, self._length = 0, length
+        self.check = SqliteCheck()
+        if self._packer is not None:
+            self._packer = zlib.compressobj(wbits=31)
+
+    def _go_back(self) -> None:
+        if not self._file.seekable():
+            raise OperationalError(
+                f"the backup was cut after {self.done:,} bytes, and the file cannot go back to its start: "
+                "back up again"
+            )
+        self._file.seek(self._start or 0)
+        self._file.truncate()
+
+    def write(self, piece: bytes) -> None:
+        self.check.feed(piece)
+        self._store(piece if self._packer is None else self._packer.compress(piece))
+
+    def finish(self) -> None:
+        """Write the last bytes. Raise OperationalError if the backup is not complete."""
+        check_complete(self.check)
+        if self._packer is not None:
+            self._store(self._packer.flush())
+
+    def _store(self, piece: bytes) -> None:
+        with _local():
+            _write(self._file, piece)
+            self.done += len(piece)
+            if self._progress is not None:
+                total = self._length if self._length is not None else self.check.total
+                self._progress(self.done, None if self._packer else total)
+
+
+def _write(file: BinaryIO, piece: bytes) -> None:
+    written = file.write(piece)
+    while written is not None and written < len(piece):  # raw files may take less
+        piece = piece[written:]
+        written = file.write(piece)
+
+
+@contextmanager
+def temporary_file() -> Iterator[BinaryIO]:
+    """Open an empty file that SQLite can open too. On Windows a NamedTemporaryFile does not allow that."""
+    with (
+        tempfile.TemporaryDirectory(prefix="pyrqlite-") as folder,
+        open(os.path.join(folder, "copy"), "w+b") as file,
+    ):
+        yield file
+
+
+def write_dump(
+    copy: BinaryIO,
+    target: BinaryIO,
+    tables: Sequence[str],
+    compress: bool,
+    progress: Progress | None,
+) -> int:
+    """Write the SQLite file `copy` to `target` as SQL, and return the number of bytes."""
+    from pyrqlite.admin._backup.sql_dump import dump
+
+    copy.flush()
+    done = 0
+    with closing(dump(copy.name, tables)) as statements:
+        for piece in _pieces(statements, compress):
+            _write(target, piece)
+            done += len(piece)
+            if progress is not None:
+                progress(done, None)
+    return done
+
+
+def _pieces(statements: Iterator[str], compress: bool) -> Iterator[bytes]:
+    packer, lines = zlib.compressobj(wbits=31), bytearray()
+    for statement in statements:
+        lines += f"{statement}\n".encode()
+        if len(lines) >= PIECE:
+            yield packer.compress(lines) if compress else bytes(lines)
+            lines.clear()
+    yield packer.compress(lines) + packer.flush() if compress else bytes(lines)
+
+
+class FileUpload:
+    """Reads a file as it is sent.
+
+    `progress` is called before each piece is sent, so that an error in it ends the upload before it is complete.
+    """
+
+    def __init__(self, source: SourceFile, progress: Progress | None) -> None:
+        self.size = self.left = source.size
+        self.source = source
+        self._progress = progress
+        self._state = source.state()
+
+    def begin(self) -> None:
+        with _local():
+            self.source.file.seek(0)
+        self.left = self.size
+
+    def read(self, most: int = PIECE) -> bytes:
+        if not self.left:
+            return b""
+        with _local():
+            if self._progress is not None:
+                self._progress(self.size - self.left, self.size)
+            piece = self.source.file.read(min(most, self.left))
+            if not piece or (len(piece) == self.left and self.source.state() != self._state):
+                raise OperationalError(
+                    f"{self.source.name} was changed while it was read: nothing was applied; load it again"
+                )
+        self.left -= len(piece)
+        return piece
+
+    def finish(self) -> None:
+        """Report that the node has taken the complete file."""
+        if self._progress is not None:
+            self._progress(self.size, self.size)
+
+
+class StatementsUpload:
+    """Sends a JSON array. It has the items `before`, a file of SQL between `prefix` and `suffix`, and `after`."""
+
+    def __init__(
+        self,
+        upload: FileUpload,
+        before: Sequence[str],
+        after: Sequence[str],
+        prefix: str = "",
+        suffix: str = "",
+    ) -> None:
+        self._upload = upload
+        self._pending = self._head = json.dumps([*before, prefix]).removesuffix('"]').encode()
+        self._tail = _escape(suffix.encode()) + b'",' + json.dumps(after)[1:].encode()
+        self.size = self.left = len(self._head) + upload.source.json_size + len(self._tail)
+
+    def begin(self) -> None:
+        self._upload.begin()
+        self._pending, self.left = self._head, self.size
+
+    def read(self, most: int = PIECE) -> bytes:
+        if self.left and not self._pending:
+            self._pending = _escape(self._upload.read()) or self._tail
+        most = min(most, self.left)
+        piece, self._pending = self._pending[:most], self._pending[most:]
+        self.left -= len(piece)
+        return piece
+
+
+def _escape(piece: bytes) -> bytes:
+    """Return UTF-8 as it is written in a JSON string. The piece may end in the middle of a character."""
+    return json.dumps(piece.decode("latin-1"), ensure_ascii=False)[1:-1].encode("latin-1")
+
+
+@contextmanager
+def _local() -> Iterator[None]:
+    """Mark errors of local files, so that no transport takes them for errors of the network."""
+    try:
+        yield
+    except Exception as error:
+        raise LocalFailure(str(error)) from error
+
+
+@contextmanager
+def _local_errors_raised() -> Iterator[None]:
+    """Raise the original errors of local files, outside of the transports."""
+    try:
+        yield
+    except LocalFailure as failure:
+        raise failure.__cause__ or failure from None
+
+
+@dataclass(frozen=True)
+class SourceFile:
+    """A file to load. For SQL, `script` says what it does, and `json_size` is its size inside of a JSON string."""
+
+    file: BinaryIO
+    name: str
+    size: int
+    script: ScriptFile | None = None
+    json_size: int = 0
+
+    @property
+    def is_database(self) -> bool:
+        """Whether it is a SQLite file."""
+        return self.script is None
+
+    @property
+    def is_one_transaction(self) -> bool:
+        """Whether all of it is applied or nothing."""
+        return self.script is None or self.script.is_one_transaction
+
+    def state(self) -> tuple[int, int]:
+        """Return what changes if somebody writes to the file: its size and time."""
+        found = os.fstat(self.file.fileno())
+        return found.st_size, found.st_mtime_ns
+
+
+@contextmanager
+def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
+    """Open a file to load, and decompress it if needed. Raise ProgrammingError if it would do damage.
+
+    If it is not a regular file, it is first copied to a temporary one, since its size must be known.
+    """
+    with _local_errors_raised(), ExitStack() as stack:
+        regular = None
+        if isinstance(file, (str, os.PathLike)):
+            name = os.fspath(file)
+            file = stack.enter_context(open(name, "rb"))
+            regular = file if stat.S_ISREG(os.fstat(file.fileno()).st_mode) else None
+        else:
+            _check_binary(file, "read")
+            name = str(getattr(file, "name", "the file"))
+        file = regular or stack.enter_context(_temporary_copy(file))
+        is_compressed = file.read(len(_GZIP)) == _GZIP
+        file.seek(0)
+        if is_compressed:
+            try:
+                with gzip.open(file) as packed:
+                    file = stack.enter_context(_temporary_copy(packed))
+            except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+                raise ProgrammingError(
+                    f"{name} cannot be decompressed: {error}; copy it again, or take another backup"
+                ) from None
+        elif regular:
+            _check_no_journal(name)
+        source = inspect_source(file, name, check=check)
+        if source.script is not None:
+            file.seek(0)
+            if source.script.skipped:
+                file = stack.enter_context(_temporary_copy(file))
+                _blank_out(file, source.script.skipped)
+            size = sum(len(_escape(piece)) for piece in iter(partial(file.read, PIECE), b""))
+            source = replace(source, file=file, json_size=size)
+        yield source
+
+
+def _blank_out(file: BinaryIO, places: Sequence[range]) -> None:
+    for place in places:
+        file.seek(place.start)
+        file.write(b" " * len(place))
+    file.flush()
+    file.seek(0)
+
+
+@contextmanager
+def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
+    with temporary_file() as copy:
+        shutil.copyfileobj(file, copy, PIECE)
+        copy.flush()
+        copy.seek(0)
+        yield copy
+
+
+def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
+    """Find out what a regular file holds. Raise ProgrammingError if it would do damage."""
+    size = os.fstat(file.fileno()).st_size
+    head = file.read(100)
+    if not head:
+        raise ProgrammingError(f"{name} is empty")
+    if not is_sqlite(head):
+        return SourceFile(file, name, size, _inspect_script(file, name))
+    if int.from_bytes(head[68:72]) == PLACEHOLDER_ID:
+        raise ProgrammingError(
+            f"{name} is the placeholder of a redirected file, and has no data: make backups with "
+            "`pyrqlite backup`. Nothing was sent."
+        )
+    wanted = database_size(head)
+    if wanted is None or wanted > size:
+        raise ProgrammingError(
+            f"{name} is not a complete SQLite file: it has {size:,} bytes"
+            + (f" of {wanted:,}" if wanted is not None else " and a damaged header")
+            + ". Nothing was sent."
+        )
+    if check:
+        _check_sound(file.name, name)
+    return SourceFile(file, name, size)
+
+
+def _inspect_script(file: BinaryIO, name: str) -> ScriptFile:
+    """Return what a file of SQL does. A dump that needs foreign keys off gets a transaction of the driver."""
+    script = check_script(file, name)
+    if script.tables and "foreign_keys" not in script.settings:
+        statements, places = outline(file, name)
+        script.children = filled_before_parents(statements)
+        if script.children:
+            script.skipped += places
+            script.settings.add("foreign_keys")
+            script.has_transactions = script.is_one_transaction = True
+    return script
+
+
+def _check_no_journal(name: str) -> None:
+    """Raise ProgrammingError if a part of the database is in a journal beside the file."""
+    for suffix in ("-wal", "-journal"):
+        journal = os.path.realpath(name) + suffix
+        if os.path.exists(journal) and os.path.getsize(journal):
+            raise ProgrammingError(
+                f"{journal} holds changes that are not in the database file: close the programs that use it, or "
+                f'make a copy of it by sqlite3 {name} ".backup copy.db", and load the copy'
+            )
+
+
+def open_database(path: str) -> closing[apsw.Connection]:
+    """Open a SQLite file to check it, or to read complete tables. This makes no file beside it."""
+    import apsw
+
+    uri = f"{Path(path).absolute().as_uri()}?immutable=1"
+    flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+    database = apsw.Connection(uri, flags)
+    # Only the server may have a collation. With this stand-in, each row counts as greater than the one before.
+    database.collation_needed(lambda _, name: database.create_collation(name, lambda *_: 1))
+    return closing(database)
+
+
+def _check_sound(path: str, name: str) -> None:
+    """Raise ProgrammingError if the file is damaged: it would stop every node for good."""
+    import apsw
+
+    try:
+        with open_database(path) as database:
+            found = (str(row[0]) for row in database.execute("PRAGMA quick_check").fetchall())
+            problem = next((each for each in found if not each.startswith(_STALE_INDEX)), "ok")
+    except apsw.SQLError as error:
+        raise ProgrammingError(
+            f"{name} cannot be checked for damage ({error}): nothing was sent. If it needs an extension that the "
+            "server has, load it with check=False (--no-check)."
+        ) from error
+    except apsw.Error as error:
+        problem = str(error)
+    if problem != "ok":
+        raise ProgrammingError(
+            f"{name} is a damaged SQLite file ({problem}): nothing was sent. `sqlite3 {name} .recover` may save "
+            "what is left of it."
+        )
+
+
+@contextmanager
+def open_target(file: File) -> Iterator[BinaryIO]:
+    """Open a file to write to.
+
+    If it is given by name, it has a temporary name in the same folder until it is complete. It then replaces the
+    old file and its journals. Raises ProgrammingError if a program is using these.
+    """
+    if not isinstance(file, (str, os.PathLike)):
+        _check_binary(file, "write")
+        with _local_errors_raised():
+            yield file
+        file.flush()
+        return
+    path = os.path.realpath(file)
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise ProgrammingError(
+            f"{os.fspath(file)} is not a regular file: give another name, or an open file"
+        )
+    folder, name = os.path.split(path)
+    descriptor, part = tempfile.mkstemp(prefix=f".{name[:100]}.", suffix=".part", dir=folder)
+    try:
+        with _local_errors_raised(), open(descriptor, "wb") as opened:
+            yield opened
+            opened.flush()
+            os.fsync(opened.fileno())
+        _remove_journals(path)
+        os.replace(part, path)
+    except BaseException:
+        os.unlink(part)
+        raise
+    _sync_folder(folder)
+
+
+def _remove_journals(path: str) -> None:
+    """Remove the journals of an old file: SQLite would apply them to the new one."""
+    journals = [path + suffix for suffix in ("-wal", "-shm", "-journal")]
+    if not any(map(os.path.exists, journals)):
+        return
+    if os.path.exists(path):
+        _recover(path)
+    for journal in journals:
+        with suppress(FileNotFoundError):
+            os.remove(journal)
+
+
+def _recover(path: str) -> None:
+    """Have SQLite apply the journals of a file that nobody uses. So it stays complete until it is replaced."""
+    import apsw
+
+    try:
+        with (
+            suppress(apsw.NotADBError, apsw.CorruptError),  # no program can use it
+            closing(apsw.Connection(path, apsw.SQLITE_OPEN_READWRITE)) as database,
+        ):
+            database.execute("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT").fetchall()
+    except apsw.Error as error:
+        raise ProgrammingError(
+            f"a program may be using {path} ({error}): close it, or choose another name. The file was not replaced"
+        ) from error
+
+
+def _sync_folder(folder: str) -> None:
+    """Make the new name durable."""
+    if os.name == "nt":
+        return  # Windows does not open directories, and NTFS makes their changes durable itself
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _check_binary(file: Any, method: str) -> None:
+    if isinstance(file, io.TextIOBase) or not callable(getattr(file, method, None)):
+        raise ProgrammingError(f"{file!r} is neither a path nor a file opened in binary mode")

@@ -1,0 +1,289 @@
+"""The behaviours of rqlite that the driver rests on, although rqlite does not promise them; each with a trial.
+
+docs/server-versions.md has the same list. A trial must do no harm, even on a server that behaves otherwise:
+
+- It names no table of the user, and commits nothing. Its own table exists only in a transaction that fails.
+- It has the same effect on each node, also when a node applies its log again.
+- If it begins a transaction or changes a setting, the same request undoes that. So it is sent only after all
+  trials of how a request goes on have passed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from pyrqlite._database.system_tables.version_table import KEEP_SO_FAR
+from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, RECURSION_OFF, Chain, chain_of
+from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
+from pyrqlite._protocol.error_mapping import is_sqlite_error
+from pyrqlite._protocol.foreign_keys_off import AS_WRITE, ASSERT_OFF
+from pyrqlite._protocol.messages import Item, Result, item, parse_answer
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._transport.sans_io import Response
+from pyrqlite.admin._diagnosis.findings import Finding
+from pyrqlite.admin._diagnosis.survey import OWN_DATA, Survey, reason_of, sql_request
+from pyrqlite.errors import InternalError
+
+_TABLE = f"{INTERNAL_PREFIX}trial"
+_CREATE = f"CREATE TABLE {_TABLE} (id INTEGER PRIMARY KEY)"
+_MARK = "pyrqlite:trial"
+_FAIL = f"SELECT json_extract('{{}}', '{_MARK}')"
+_ASSERT_UNDONE = f"{_FAIL} FROM sqlite_schema WHERE name = '{_TABLE}'"
+_WRITE_ENDPOINTS = (EXECUTE, REQUEST._replace(is_parsed=False, is_transaction=False))
+
+
+class _NoResultsError(Exception):
+    """A request has failed as a whole, for a reason that is not SQLite's."""
+
+
+class _Server:
+    """Sends the requests of trials."""
+
+    def __init__(self, survey: Survey) -> None:
+        assert survey.gateway is not None
+        self.survey = survey
+        self.node = survey.gateway
+        # The trial that runs has sent a BEGIN of its own.
+        self.has_begun = False
+
+    def send(self, endpoint: Endpoint, items: Sequence[Item]) -> list[Result]:
+        """Return the results; none if SQLite has failed the request as a whole."""
+        [reply] = self.survey.ask([(self.node.address, sql_request(endpoint, items))])
+        if isinstance(reply, Response) and reply.status == 200:
+            with suppress(InternalError):
+                answer = parse_answer(reply.body)
+                if answer.error is None:
+                    return answer.results
+                if is_sqlite_error(answer.error) and "within a transaction" not in answer.error:
+                    return []
+        raise _NoResultsError(reason_of(reply))
+
+    def failures(self, endpoint: Endpoint, items: Sequence[Item]) -> list[bool]:
+        """Return for each result whether it is an error."""
+        return [result.error is not None for result in self.send(endpoint, items)]
+
+
+def _rollback(server: _Server) -> bool:
+    for endpoint in map(as_transaction, _WRITE_ENDPOINTS):
+        if server.failures(endpoint, [_CREATE, _FAIL, AS_WRITE]) != [False, True]:
+            return False
+        if server.failures(as_transaction(EXECUTE), [_ASSERT_UNDONE]) != [False]:
+            return False
+    return True
+
+
+def _every_item(server: _Server) -> bool:
+    items = [AS_WRITE, _FAIL, f"DELETE FROM {INTERNAL_PREFIX}nothing", AS_WRITE]
+    return all(
+        server.failures(endpoint, items) == [False, True, True, False]
+        for endpoint in _WRITE_ENDPOINTS
+    )
+
+
+def _several_statements(server: _Server) -> bool:
+    text = f"{AS_WRITE}; SELECT json_extract('{{}}', ?); SELECT abs(-9223372036854775807 - 1)"
+    return all(
+        [_MARK in (result.error or "") for result in server.send(endpoint, [[text, _MARK]])]
+        == [True]
+        for endpoint in _WRITE_ENDPOINTS
+    )
+
+
+def _commit(server: _Server) -> bool:
+    # A savepoint is gone after a real COMMIT. The server has to end the second transaction in both ways.
+    endpoint, server.has_begun = as_transaction(EXECUTE), True
+    failed = server.failures(endpoint, ["SAVEPOINT trial", KEEP_SO_FAR, "RELEASE trial"])
+    return failed == [False, False, True] and server.failures(endpoint, [KEEP_SO_FAR]) == [False]
+
+
+def _passes_chain(server: _Server, chain: Chain, inside: str, afterwards: str) -> bool:
+    """Return whether a transaction that fails is undone, and the next one still runs `inside`."""
+    items = chain.items([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
+    server.has_begun = True
+    failed = server.failures(EXECUTE, [*items, afterwards])
+    parts = chain.split(failed[:-1], [2, 2])
+    return parts == [[False, True, True], [False, False, False]] and not failed[-1]
+
+
+def _chain(server: _Server) -> bool:
+    return _passes_chain(server, PLAIN, _ASSERT_UNDONE, _ASSERT_UNDONE)
+
+
+def _foreign_keys(server: _Server) -> bool | None:
+    if not all(node.foreign_keys for node in server.survey.examined):
+        return None
+    assert_on = f"{_FAIL} FROM pragma_foreign_keys WHERE NOT foreign_keys"
+    # This changes nothing. If the server refused it, the keys would stay off.
+    if server.failures(EXECUTE, [f"{AS_WRITE}; {assert_on}; PRAGMA foreign_keys = ON"]) != [False]:
+        return False
+    return _passes_chain(server, KEYS_OFF, ASSERT_OFF, assert_on)
+
+
+def _recursive_triggers(server: _Server) -> bool:
+    chain = chain_of(EXECUTE._replace(has_recursion=True))
+    assert chain is not None
+    if server.failures(EXECUTE, [RECURSION_OFF]) != [False]:  # it could not be undone
+        return False
+    fail_if = f"{_FAIL} FROM pragma_recursive_triggers WHERE"
+    return _passes_chain(
+        server, chain, f"{fail_if} NOT recursive_triggers", f"{fail_if} recursive_triggers"
+    )
+
+
+def _counts(server: _Server) -> bool:
+    insert = f"{AS_WRITE}; INSERT INTO {_TABLE} VALUES (5), (7); SAVEPOINT trial"
+    results = server.send(as_transaction(EXECUTE), [_CREATE, insert, _FAIL])
+    return [(each.rows_affected, each.last_insert_id) for each in results[1:2]] == [(2, 7)]
+
+
+def _returning(server: _Server) -> bool:
+    text = f"DELETE FROM {_TABLE} WHERE 0 RETURNING 1;INSERT INTO {_TABLE} VALUES (7) RETURNING id"
+    endpoint = as_transaction(EXECUTE._replace(is_parsed=True))
+    return [each.values for each in server.send(endpoint, [_CREATE, text, _FAIL])[1:2]] == [[[7]]]
+
+
+def _no_rewriting(server: _Server) -> bool:
+    # A column is named after its expression. So this compiles only if the calls are unchanged; it uses no value.
+    text = (
+        """SELECT t."random()", t."date('now')" FROM (SELECT random(), date('now')) AS t WHERE 0"""
+    )
+    return server.failures(EXECUTE, [text]) == [False] and server.failures(
+        REQUEST, [AS_WRITE, f";{text}"]
+    ) == [False, False]
+
+
+def _values(server: _Server) -> bool:
+    query = item(
+        "SELECT typeof(?1), hex(?1), ?2 - 1, typeof(?3), ?3 = 0.1 + 0.2",
+        [b"\x00\xff", 2**63 - 1, 0.1 + 0.2],
+    )
+    rows = [result.values for result in server.send(OWN_DATA, [query])]
+    return rows == [[["blob", "00FF", 2**63 - 2, "real", 1]]]
+
+
+def _redirect(server: _Server) -> bool | None:
+    survey = server.survey
+    seeds = survey.connection.options.nodes()
+    # The only address of the user may be a load balancer's, which may choose the leader next time.
+    followers = [
+        node.address
+        for node in survey.examined
+        if node.store and node.finds_leader and not node.leads and [node.address] != [*seeds]
+    ]
+    if not followers:
+        return None
+    request = sql_request(EXECUTE, [AS_WRITE])._replace(wants_redirect=True)
+    [reply] = survey.ask([(followers[0], request)])
+    if isinstance(reply, str) or reply.status >= 500:
+        raise _NoResultsError(reason_of(reply))
+    return reply.status == 301 and bool(reply.headers.get("location", ""))
+
+
+class Behaviour(NamedTuple):
+    """What the server has to do. `trial` returns whether it does; None if this cluster has no use for it."""
+
+    name: str
+    rule: str
+    trial: Callable[[_Server], bool | None]
+    # Later trials are safe only if the server has this behaviour. That also holds if its trial sends BEGIN.
+    is_basic: bool = False
+
+
+BEHAVIOURS = (
+    Behaviour("values", "A parameter `x'00ff'` is a blob, and numbers keep all 64 bits.", _values),
+    Behaviour(
+        "rollback",
+        "With `transaction`, a statement that fails ends the request and undoes it. Earlier results are returned.",
+        _rollback,
+        is_basic=True,
+    ),
+    Behaviour(
+        "every item",
+        "Without `transaction`, the request goes on after an error.",
+        _every_item,
+        is_basic=True,
+    ),
+    Behaviour(
+        "several statements",
+        "An item runs its statements until one fails, and reports SQLite's message.",
+        _several_statements,
+        is_basic=True,
+    ),
+    Behaviour("counts", "An item reports the count and the rowid of its last write.", _counts),
+    Behaviour(
+        "returning",
+        "If the first statement of an item has RETURNING, the item returns the rows of its last one.",
+        _returning,
+    ),
+    Behaviour(
+        "no rewriting",
+        "With `noparse`, or after an empty statement, clocks and `random()` are not replaced.",
+        _no_rewriting,
+    ),
+    Behaviour(
+        "redirect",
+        "With `redirect`, a follower answers a write with 301, and does not pass it on.",
+        _redirect,
+    ),
+    Behaviour(
+        "commit",
+        "With `transaction`, a request may COMMIT and BEGIN again.",
+        _commit,
+    ),
+    Behaviour(
+        "chain",
+        "Without `transaction`, a request may BEGIN, COMMIT and ROLLBACK transactions that span its items.",
+        _chain,
+    ),
+    Behaviour(
+        "recursive triggers",
+        "A request may turn `PRAGMA recursive_triggers` on, and off again.",
+        _recursive_triggers,
+    ),
+    Behaviour(
+        "foreign keys",
+        "With `-fk`, a request may turn `PRAGMA foreign_keys` off, and on again.",
+        _foreign_keys,
+    ),
+)
+
+
+def try_behaviours(survey: Survey) -> tuple[list[str], list[Finding]]:
+    """Return the names of the behaviours that were tried, and a finding for each that the server lacks."""
+    server = _Server(survey)
+    tried: list[str] = []
+    findings: list[Finding] = []
+    for name, rule, trial, is_basic in BEHAVIOURS:
+        try:
+            has_it = trial(server)
+        except _NoResultsError as error:
+            remedy = "Check again. If that fails too, use a version of rqlite that the driver is tested with."
+            findings.append(Finding("trial", f'The trial "{name}" has no result: {error}.', remedy))
+            break
+        if has_it is not None:
+            tried.append(name)
+        if has_it is False:
+            problem = f'The server fails the trial "{name}". The driver needs this: {rule}'
+            remedy = 'Do not write to it with this driver. Use a version that "Versions of rqlite" lists.'
+            findings.append(Finding("behaviour", problem, remedy))
+            if is_basic or server.has_begun:
+                break
+        server.has_begun = False
+    if findings:
+        findings += _clean_up(server)
+    return tried, findings
+
+
+def _clean_up(server: _Server) -> list[Finding]:
+    """End the transaction and remove the table, which a server that behaves otherwise may have kept."""
+    drop = f"DROP TABLE IF EXISTS {_TABLE}"
+    if server.has_begun:
+        with suppress(_NoResultsError):  # a server that refuses it has refused the BEGIN too
+            server.send(EXECUTE, ["COMMIT"])  # ROLLBACK would undo what others have written since
+    with suppress(_NoResultsError):
+        if server.failures(EXECUTE, [drop]) == [False]:
+            return []
+    problem = "The trials may have left an empty table."
+    return [Finding("trial", problem, f"Run `{drop}`.", is_error=False)]

@@ -1,0 +1,126 @@
+"""Find what in a SQLite file will matter on a cluster, before the file is sent."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import apsw
+
+from pyrqlite._plan.determinism.warnings import schema_causes
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
+from pyrqlite.admin._backup.backup_files import open_database
+from pyrqlite.admin._import.standalone_file import sqlite_errors
+from pyrqlite.connection import Connection
+from pyrqlite.errors import DatabaseError
+
+
+class Concern(NamedTuple):
+    """Something that the user should know. If the server `is_missing` it, statements that use it will fail."""
+
+    message: str
+    is_missing: bool = False
+
+
+def existing_tables(connection: Connection) -> list[str]:
+    """Return the names of the user's tables and views on the leader."""
+    query = (
+        "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'"
+        f" AND name NOT GLOB '{INTERNAL_PREFIX}*' ORDER BY name"
+    )
+    # Through the log: a load that was interrupted may not be applied yet.
+    return [name for (name,) in connection.execute(query, level="strong")]
+
+
+def find_concerns(path: str, connection: Connection) -> list[Concern]:
+    """Return what will not work on this cluster as it did in the file."""
+    with sqlite_errors("read the schema"), open_database(path) as database:
+        schema = schema_from_rows([database.execute(query).get for query in SCHEMA_QUERIES])
+        return [
+            *(Concern(cause.message) for cause in schema_causes(schema)),
+            *_foreign_keys(schema, connection),
+            *_tokenizers(schema, database),
+            *_missing(schema, connection),
+        ]
+
+
+def _foreign_keys(schema: Schema, connection: Connection) -> Iterator[Concern]:
+    children = sorted(table.name for table in schema.tables.values() if table.foreign_keys)
+    if children and not connection.execute("SELECT * FROM pragma_foreign_keys").fetchall()[0][0]:
+        yield Concern(
+            f"the server does not enforce the foreign keys of {some_of(children)}, and ON DELETE does nothing: "
+            "start each rqlited with -fk"
+        )
+
+
+def _tokenizers(schema: Schema, database: apsw.Connection) -> Iterator[Concern]:
+    """Yield the tokenizers that SQLite does not have. A server does not list its own."""
+    for table in schema.tables.values():
+        if table.kind == "virtual":
+            name = quote_name(table.name)
+            try:
+                database.execute(f"SELECT 1 FROM {name} WHERE {name} MATCH 'a' LIMIT 1").fetchall()
+            except apsw.SQLError as error:  # also for each table that is not for full-text search
+                if "tokenizer" in str(error):
+                    yield Concern(f"table {table.name} needs an extension on each node ({error})")
+
+
+def _missing(schema: Schema, connection: Connection) -> Iterator[Concern]:
+    users = defaultdict[tuple[str, str], set[str]](set)
+    for user, definition in _definitions(schema):
+        for need in _needs(definition):
+            users[need].add(user)
+    for (kind, name), names in sorted(users.items()):
+        if not _is_on_server(connection, kind, name):
+            yield Concern(
+                f"the server has no {kind} {name}, needed by {some_of(sorted(names))}",
+                is_missing=True,
+            )
+
+
+def _definitions(schema: Schema) -> Iterator[tuple[str, tree.Node]]:
+    for table in schema.tables.values():
+        yield f"table {table.name}", table.definition
+        for index in table.indexes:
+            if index.definition is not None:
+                yield f"index {index.name}", index.definition
+    for view in schema.views.values():
+        yield f"view {view.name}", view.definition
+    for triggers in schema.triggers.values():
+        for trigger in triggers:
+            yield f"trigger {trigger.name}", trigger.definition
+
+
+def _needs(definition: tree.Node) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the folded name of all that an extension might define."""
+    for node in definition.walk(tree.Node):
+        match node:
+            case tree.Call(word) | tree.Like(operator=word):
+                yield "function", fold(word)
+            case tree.Collate(_, name) | tree.Collation(name):
+                yield "collation", name.folded
+            case tree.CreateVirtualTable(module=name):
+                yield "module", name.folded
+
+
+def _is_on_server(connection: Connection, kind: str, name: str) -> bool:
+    if kind != "collation":
+        listed = f"SELECT 1 FROM pragma_{kind}_list WHERE lower(name) = ?"
+        return bool(connection.execute(listed, (name,)).fetchall())
+    # SQLite's list of collations also has those that a schema only names.
+    try:
+        connection.execute(f"SELECT 'a' < 'b' COLLATE {quote_name(name)}")
+    except DatabaseError as error:
+        if "no such collation" not in str(error):
+            raise
+        return False
+    return True
+
+
+def some_of(names: list[str]) -> str:
+    """Return the first names and the number of the others, for a message."""
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")

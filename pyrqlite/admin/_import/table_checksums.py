@@ -1,0 +1,62 @@
+"""Sum up the tables of a SQLite file, to compare it with another one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+import apsw
+
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES
+from pyrqlite.admin._backup.backup_files import open_database
+from pyrqlite.admin._import.standalone_file import sqlite_errors
+
+# A node gathers statistics when it likes.
+_OBJECTS = (
+    "sqlite_schema WHERE name NOT GLOB 'sqlite_stat*'"
+    f" AND name NOT GLOB '{INTERNAL_PREFIX}*' AND tbl_name NOT GLOB '{INTERNAL_PREFIX}*'"
+)
+
+
+class Checksum(NamedTuple):
+    """The number of a table's rows, and the sum of their hashes. It is valid only in this process."""
+
+    rows: int
+    hashes: int
+
+
+Contents = dict[str, Checksum]
+
+
+def read_contents(path: str) -> Contents:
+    """Return a checksum for each of the user's tables, and for `sqlite_schema`.
+
+    A virtual table has none: its data is in other tables. So no extension is needed.
+    """
+    with sqlite_errors("read the tables"), open_database(path) as database:
+        tables = database.execute(f"SELECT name FROM {_OBJECTS} AND type = 'table' AND rootpage")
+        contents = {str(name): _checksum(_rows(database, str(name))) for (name,) in tables}
+        contents["sqlite_schema"] = _checksum(database.execute(f"SELECT name, sql FROM {_OBJECTS}"))
+        return contents
+
+
+def _rows(database: apsw.Connection, table: str) -> apsw.Cursor:
+    """Return the stored values and the rowids. Two values are equal only if their types and bytes are."""
+    found = list[Any](database.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)))
+    columns = [quote_name(name) for name, hidden in found if hidden != 2]  # 2 is not stored
+    if not database.execute("SELECT wr FROM pragma_table_list(?)", (table,)).get:
+        taken = {fold(name) for name, _ in found}
+        columns += [name for name in ROWID_NAMES if name not in taken][:1]
+    # A text is read as bytes, since it need not be valid.
+    values = (f"iif(typeof({c}) = 'text', CAST('t' || {c} AS BLOB), quote({c}))" for c in columns)
+    return database.execute(f"SELECT {', '.join(values)} FROM {quote_name(table)} NOT INDEXED")
+
+
+def _checksum(rows: Iterable[tuple[object, ...]]) -> Checksum:
+    count = hashes = 0
+    for row in rows:
+        count += 1
+        # The hash of a tuple is almost linear: a plain sum could miss that two rows have swapped a value.
+        hashes += hash(str(hash(row)))
+    return Checksum(count, hashes)

@@ -1,0 +1,271 @@
+"""What `connection.admin` does with nodes, as flows that blocking and asyncio connections run."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, TypeVar
+
+from pyrqlite._cluster.failover import send_request, unknown_outcome
+from pyrqlite._cluster.node_info import (
+    LISTING,
+    NodeInfo,
+    Readiness,
+    document,
+    listed_nodes,
+    node_info,
+)
+from pyrqlite._database.state.session import Session, call_options
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._feed.enable_tracking import track as track_table
+from pyrqlite._feed.enable_tracking import untrack as untrack_table
+from pyrqlite._protocol.error_mapping import http_error
+from pyrqlite._transport.sans_io import (
+    Flow,
+    Parameters,
+    Request,
+    RequestKind,
+    Response,
+    Send,
+    TransportError,
+)
+from pyrqlite.errors import (
+    AccessDeniedError,
+    InterfaceError,
+    InternalError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+    UnreachableError,
+)
+from pyrqlite.node import Node, node_from_url
+from pyrqlite.options import duration
+
+E = TypeVar("E", bound=Exception)
+NodeChoice = str | NodeInfo | None
+# How long a node gets to answer the one that lists it.
+_LISTING_SECONDS = 1.0
+
+
+def nodes(session: EngineSession, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
+    """Return all nodes, voters or not; each has `wait` seconds to answer the node that lists them."""
+    response = yield from _get(
+        session, None, "/nodes", {**LISTING, "timeout": duration(wait)}, timeout
+    )
+    return listed_nodes(response)
+
+
+def leader(session: EngineSession, wait: float, timeout: float | None) -> Flow[NodeInfo]:
+    """Return the leader; raise NoLeaderError if there is none."""
+    found = document(
+        (yield from _get(session, None, "/leader", {"timeout": duration(wait)}, timeout))
+    )
+    if not isinstance(found, dict):
+        raise InternalError(
+            f"the leader is not described as rqlite does: {found!r}; check the address"
+        )
+    return node_info(found)
+
+
+def status(
+    session: EngineSession, at: NodeChoice, key: str | None, timeout: float | None
+) -> Flow[Any]:
+    """Return what a node reports about itself, or the part of it at the dotted path `key`."""
+    return document((yield from _get(session, at, "/status", {"key": key}, timeout)))
+
+
+def ready(
+    session: EngineSession, at: NodeChoice, sync: bool, wait: float, timeout: float | None
+) -> Flow[Readiness]:
+    """Return whether a node serves requests, and with `sync` has applied the log."""
+    parameters: Parameters = {"timeout": duration(wait), "sync": bool(sync)}
+    try:
+        response = yield from _get(session, at, "/readyz", parameters, timeout)
+    except OperationalError as error:
+        if error.http_status != 503 or error.body is None:
+            raise
+        return Readiness(False, tuple(error.body.splitlines()))
+    return Readiness(True, tuple(response.body.decode(errors="replace").splitlines()))
+
+
+def step_down(
+    session: EngineSession, to: str | None, wait: bool, timeout: float | None
+) -> Flow[None]:
+    """Transfer the leadership to the node with the id `to`, or to any.
+
+    The server reports success even if `to` is a read replica. So the nodes are listed first. If the user may not do
+    that, the leader is asked for afterwards.
+    """
+    try:
+        listed = [] if to is None else (yield from nodes(session, _LISTING_SECONDS, timeout))
+    except AccessDeniedError:
+        listed = []
+    if any(node.id == to and not node.voter for node in listed):
+        raise ProgrammingError(f"{to!r} is a read replica, which cannot lead: name a voter")
+    body = None if to is None else json.dumps({"id": to}).encode()
+    parameters: Parameters = {"timeout": "30s", "wait": bool(wait)}
+    request = Request(
+        "POST",
+        "/leader",
+        body,
+        RequestKind.WRITE,
+        call_timeout(session, timeout),
+        parameters,
+        wants_redirect=True,
+    )
+    try:
+        yield from send_request(session.cluster, request)
+    except OutcomeUnknownError as error:
+        raise _step_down_refused(error, to) from error
+    if to is not None and wait and not listed:
+        found = yield from leader(session, _LISTING_SECONDS, timeout)
+        if found.id != to:
+            raise OperationalError(f"{found.id!r} leads, and not {to!r}: is that a read replica?")
+
+
+def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
+    said = (error.body or "").strip()
+    if "node not found" in said:
+        return with_origin(error, ProgrammingError(f"the cluster has no node with the id {to!r}"))
+    if "cannot step down to the current Leader" in said:
+        return with_origin(error, ProgrammingError(f"{to!r} is the leader already"))
+    if "cannot transfer leadership to itself" in said:
+        text = f"{to!r} cannot ask for its own leadership: connect to another node"
+        return with_origin(error, OperationalError(text))
+    if "cannot find peer" in said:
+        text = "the leader cannot step down: there is no other voter to lead; add one first"
+        return with_origin(error, OperationalError(text))
+    error.args = (
+        f"the answer to the step-down was lost or says little ({said or error}): another node may lead by now, "
+        "or soon. Ask leader() before you repeat it.",
+    )
+    return error
+
+
+def with_origin(error: OperationalError, clearer: E) -> E:
+    """Return the clearer error, with what the other one says about the response."""
+    for name in ("http_status", "body", "node"):
+        setattr(clearer, name, getattr(error, name))
+    return clearer
+
+
+def remove_node(session: EngineSession, id: str, wait: float, timeout: float | None) -> Flow[None]:
+    """Remove a node from the cluster; raise ProgrammingError if no node has this id.
+
+    The server ignores an unknown id. So the nodes are listed first, if the user may do that.
+    """
+    try:
+        known = [node.id for node in (yield from nodes(session, wait, timeout))]
+    except AccessDeniedError:
+        known = [id]
+    if id not in known:
+        raise ProgrammingError(
+            f"the cluster has no node with the id {id!r}: there are {', '.join(sorted(known))}"
+        )
+    body = json.dumps({"id": id}).encode()
+    request = Request(
+        "DELETE",
+        "/remove",
+        body,
+        RequestKind.ADMIN,
+        call_timeout(session, timeout),
+        {"timeout": "30s"},
+        wants_redirect=True,
+    )
+    yield from send_request(session.cluster, request)
+
+
+def snapshot(
+    session: EngineSession, at: NodeChoice, trailing_logs: int, timeout: float | None
+) -> Flow[bool]:
+    """Make a node take a snapshot; return False if its log has nothing new."""
+    if trailing_logs < 0:
+        raise InterfaceError(
+            f"trailing_logs={trailing_logs} is not a number of log entries: pass 0 or more"
+        )
+    parameters = {"trailing_logs": str(trailing_logs)}
+    request = Request(
+        "POST", "/snapshot", None, RequestKind.ADMIN, call_timeout(session, timeout), parameters
+    )
+    try:
+        yield from send_to(session, at, request)
+    except OperationalError as error:
+        if error.http_status != 204:
+            raise
+        return False
+    return True
+
+
+def track(session: EngineSession, table: str | None, *, stop: bool = False) -> Flow[None]:
+    """Begin or `stop` to track a table, or all; raise ProgrammingError if a transaction is open."""
+    check_no_transaction(session, "the schema is changed")
+    yield from (untrack_table if stop else track_table)(session, table)
+
+
+def check_no_transaction(session: EngineSession, what: str) -> None:
+    """Raise ProgrammingError if a transaction is open; `what` is about to happen."""
+    transaction = session.transaction
+    if transaction is not None and transaction.is_open:
+        raise ProgrammingError(
+            f"the connection is in a transaction: commit or roll back before {what}"
+        )
+
+
+def call_timeout(session: Session, timeout: float | None) -> float | None:
+    """Return the timeout of a call: the connection's if the call gives none."""
+    return call_options(session.options).replace(timeout=timeout).timeout
+
+
+def send_to(session: Session, at: NodeChoice, request: Request) -> Flow[Response]:
+    """Send a request to this node, or to any if `at` is None."""
+    if at is None:
+        return (yield from send_request(session.cluster, request._replace()))
+    return (yield from send_to_node(session, _node(session, at), request))
+
+
+def send_to_node(session: Session, node: Node, request: Request) -> Flow[Response]:
+    """Send a request to this node, and to no other."""
+    credentials = session.cluster.credentials
+    version = credentials.version
+    try:
+        response: Response = yield Send(node, request)
+        if response.status == 401 and credentials.renew(version):
+            response = yield Send(node, request)
+    except TransportError as failure:
+        if failure.sent and not request.kind.repeatable:
+            raise unknown_outcome(node, str(failure)) from failure
+        error = UnreachableError(f"{node} cannot be reached: {failure}")
+        error.node = str(node)
+        raise error from failure
+    if response.status != 200:
+        text = response.body.decode(errors="replace")
+        raise http_error(response.status, text, str(node), request.path)
+    return response
+
+
+def _node(session: Session, at: str | NodeInfo) -> Node:
+    """Return the node; raise InterfaceError if the credentials would be sent to it without TLS."""
+    if session.options.is_embedded:
+        raise InterfaceError("the embedded server is one node: leave out `node`")
+    advertised = None if isinstance(at, str) else at.api_address
+    try:
+        node = session.cluster.node_at(advertised) if advertised else node_from_url(str(at))
+    except ValueError as error:
+        raise InterfaceError(f"`node` names no node: {error}; write http://host:4001") from None
+    if node is None:
+        raise InterfaceError(
+            f"`translate_address` leaves out {at!r}: let it return an address, or choose another node"
+        )
+    if node.scheme == "http" and session.options.is_secure:
+        raise InterfaceError(
+            f"{node} has no TLS, unlike the cluster: nothing is sent there; write https://"
+        )
+    return node
+
+
+def _get(
+    session: EngineSession, at: NodeChoice, path: str, parameters: Parameters, timeout: float | None
+) -> Flow[Response]:
+    request = Request(
+        "GET", path, None, RequestKind.ADMIN, call_timeout(session, timeout), parameters
+    )
+    return send_to(session, at, request)

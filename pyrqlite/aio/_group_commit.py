@@ -1,0 +1,107 @@
+"""The groups of an event loop: see `_database/group_commit.py`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextvars import Context
+from functools import partial
+
+from pyrqlite._database.group_commit import (
+    Group,
+    Lanes,
+    Member,
+    NextGroup,
+    dismiss,
+    may_wait,
+    raise_interruption,
+)
+from pyrqlite._transport.sans_io import Request, RequestKind, Response
+from pyrqlite.node import Node
+
+_READS = (RequestKind.READ, RequestKind.ANY_NODE, RequestKind.AUTO)
+
+
+async def send_in_group(
+    node: Node, request: Request, send: Callable[[Node, Request], Awaitable[Response]]
+) -> Response:
+    """Do what `send` does, perhaps in one request with other tasks."""
+    if not may_wait(request):
+        return await send(node, request)
+    loop = asyncio.get_running_loop()
+    # Only the loop refers to its lanes, so that a loop that nobody closes is still collected.
+    lanes: Lanes | None = vars(loop).get("_pyrqlite_lanes")
+    if lanes is None:
+        lanes = vars(loop)["_pyrqlite_lanes"] = Lanes(partial(_start_task, loop, set()))
+    member = Member(node, request, send)
+    try:
+        is_read = request.kind in _READS
+        if is_read:
+            lanes.collect(member)
+        elif lanes.join(member):
+            return await send(node, request)
+        try:
+            while not member.is_done:
+                woken = loop.create_future()
+                member.wake = partial(_wake, woken)
+                if is_read and request.until is None:  # its group has the same time-out
+                    await woken
+                elif (seconds := lanes.seconds_to_wait(member)) is not None:
+                    timer = loop.call_later(seconds, member.wake)
+                    try:
+                        await woken
+                    finally:
+                        timer.cancel()
+        except BaseException as error:
+            raise_interruption(lanes, member, error)
+        outcome = member.outcome
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome or await send(node, member.alone())
+    finally:
+        lanes.leave(member)
+
+
+def _wake(woken: asyncio.Future[None]) -> None:
+    # The garbage collector may end the tasks of a closed loop.
+    if not (woken.done() or woken.get_loop().is_closed()):
+        woken.set_result(None)
+
+
+def _start_task(
+    loop: asyncio.AbstractEventLoop, running: set[asyncio.Task[None]], next_group: NextGroup
+) -> bool:
+    if not loop.is_running():
+        return False
+    # Not by the loop's factory: an eager task would take its group while the lane is being changed.
+    task = asyncio.Task(_carry(next_group), loop=loop, name="pyrqlite groups", context=Context())
+    running.add(task)
+    task.add_done_callback(partial(_end_task, running, next_group))
+    return True
+
+
+def _end_task(
+    running: set[asyncio.Task[None]], next_group: NextGroup, task: asyncio.Task[None]
+) -> None:
+    running.discard(task)
+    if task.cancelled():
+        dismiss(next_group)
+
+
+async def _carry(next_group: NextGroup) -> None:
+    while group := next_group():
+        try:
+            group.answer(await group.send(group.node, group.request(partial(_watch, group))))
+        except BaseException as error:
+            group.fail(error)
+            if not isinstance(error, Exception):
+                raise
+
+
+async def _watch(group: Group) -> bool:
+    member = group.watcher()
+    if member is None or member.request.watch is None:
+        return member is not None
+    return (
+        await member.request.watch() or member.is_done
+    )  # its deadline may have cut the watch short

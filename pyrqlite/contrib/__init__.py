@@ -1,0 +1,1 @@
+"""Adapters for other tools. Each needs that tool, and the driver needs none of them."""
