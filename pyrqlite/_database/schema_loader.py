@@ -13,7 +13,11 @@ from pyrqlite._database.system_tables import tracked_tables, version_table
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.endpoints import EXECUTE, as_transaction
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    Pragmas,
+    as_transaction,
+)
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
 from pyrqlite._replica.replica_reads import schema_if_cut_off
 from pyrqlite._sql.identifiers import quote_name
@@ -175,15 +179,11 @@ def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema
     return known if found.objects == known.objects else found  # nodes count versions differently
 
 
-def schema_after(
-    session: Session, items: Sequence[Item], *, has_keys_off: bool, has_recursion: bool
-) -> Flow[Schema]:
+def schema_after(session: Session, items: Sequence[Item], *, pragmas: Pragmas) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
     request, changes = SqlRequest(), Changes(session.database.schema_cache.schema)
     given, described = request.extend(items), request.add(changes.item)
-    _, results = yield from dry_run(
-        session, request.items, has_keys_off=has_keys_off, has_recursion=has_recursion
-    )
+    _, results = yield from dry_run(session, request.items, pragmas=pragmas)
     error = first_error(results[given])
     if error is not None:
         raise error

@@ -35,6 +35,7 @@ from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
 from pyrqlite._plan.determinism.tie_breaking import may_choose_rows
 from pyrqlite._plan.effects.change_counters import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
@@ -262,7 +263,7 @@ def _by_kind(
     if flow := _in_transaction(session, statement, rows, options, statement.locks):
         return (yield from flow)
     if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
-        options = options.replace(has_keys_off=True)
+        options = options.with_pragma(FOREIGN_KEYS_OFF)
     schema = None
     if kind is StatementKind.DEFINITION and may_choose_rows(statement):
         session.database.expire_schema()  # DDL asserts no definitions

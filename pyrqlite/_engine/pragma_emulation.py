@@ -14,6 +14,7 @@ from pyrqlite._plan.effects.pragma_effects import (
     may_read_view,
     refuse_other_effect,
 )
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql import tree
 from pyrqlite._sql.like_to_glob import with_case_sensitive_like
 from pyrqlite._sql.pragma import (
@@ -94,7 +95,7 @@ def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOpt
     if is_on == session.state.foreign_keys:
         return
     log = None if session.transaction is None else session.transaction.log
-    if log is not None and (log.writes or log.has_keys_off):
+    if log is not None and (log.writes or FOREIGN_KEYS_OFF in log.pragmas):
         raise NotSupportedError(
             "foreign keys are on or off for all writes of a transaction: commit or roll back first"
         )

@@ -48,6 +48,7 @@ from pyrqlite._plan.effects.pragma_effects import (
     with_recursion,
 )
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, NO_PRAGMAS, RECURSIVE_TRIGGERS
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
@@ -191,7 +192,8 @@ def _send(
     options: CallOptions,
 ) -> Flow[Outcome]:
     has_keys_off = yield from needs_keys_off(session, session.transaction, kept)
-    options = replace(options, queue=False, wait=False, has_keys_off=has_keys_off)
+    pragmas = frozenset({FOREIGN_KEYS_OFF}) if has_keys_off else NO_PRAGMAS
+    options = replace(options, queue=False, wait=False, pragmas=pragmas)
     if has_keys_off and session.state.foreign_keys is None and not session.mode.like_sqlite3:
         # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
         tables = map(quote_text, filled_before_parents(kept))
@@ -243,7 +245,7 @@ def write_script(
         stored = (yield from current_schema(session)) if needs_schema else None
         planned = with_recursion(stored) if any(RECURSION in own for own in settings) else stored
         if stored and session.state.foreign_keys is False and may_use_keys(statements, planned):
-            options = options.replace(has_keys_off=True)  # a newer schema may need that
+            options = options.with_pragma(FOREIGN_KEYS_OFF)  # a newer schema may need that
         try:
             return (yield from _attempt(session, statements, settings, options, stored))
         except OldSchemaError:
@@ -280,26 +282,19 @@ def _attempt(
                 or (chooses_rows and not defined.isdisjoint(names_in(statement.tree)))
             )
         ):
-            schema = known and (
-                yield from schema_after(
-                    session,
-                    items,
-                    has_keys_off=options.has_keys_off,
-                    has_recursion=options.has_recursion,
-                )
-            )
+            schema = known and (yield from schema_after(session, items, pragmas=options.pragmas))
         if is_checked:
             refuse_other_effect(statement, schema or known, own)
         current = schema or known
         if has_setting and may_recurse(statement, current) and _recurses(own, recursions):
-            current, options = with_recursion(current), options.replace(has_recursion=True)
+            current, options = with_recursion(current), options.with_pragma(RECURSIVE_TRIGGERS)
         if statement.kind is StatementKind.DEFINITION:
             defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             schema = None
         if statement.kind is not StatementKind.WRITE and not chooses_rows:
             current = schema
         if known is not None:
-            reached = with_recursion(known) if options.has_recursion else None
+            reached = with_recursion(known) if RECURSIVE_TRIGGERS in options.pragmas else None
             used |= used_names(statement, reached or known, frozenset())
         planned = _plan_with_keys(statement, current, is_after_ddl=bool(defined))
         prepared = prepare(session, planned, [()], options, state=state.values)

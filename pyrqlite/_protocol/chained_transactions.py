@@ -21,7 +21,11 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from pyrqlite._protocol import foreign_keys_off
-from pyrqlite._protocol.endpoints import Endpoint
+from pyrqlite._protocol.endpoints import (
+    FOREIGN_KEYS_OFF,
+    RECURSIVE_TRIGGERS,
+    Endpoint,
+)
 from pyrqlite._protocol.messages import Item, Result
 
 
@@ -98,9 +102,9 @@ _RECURSIVE_KEYS_OFF = _RECURSIVE._replace(
 
 def chain_of(endpoint: Endpoint) -> Chain | None:
     """Return the chain that gives a transaction the settings of an endpoint; None if it has none."""
-    if endpoint.has_recursion:
-        return _RECURSIVE_KEYS_OFF if endpoint.has_keys_off else _RECURSIVE
-    return KEYS_OFF if endpoint.has_keys_off else None
+    if RECURSIVE_TRIGGERS in endpoint.pragmas:
+        return _RECURSIVE_KEYS_OFF if FOREIGN_KEYS_OFF in endpoint.pragmas else _RECURSIVE
+    return KEYS_OFF if FOREIGN_KEYS_OFF in endpoint.pragmas else None
 
 
 def until_error(results: list[Result]) -> list[Result]:

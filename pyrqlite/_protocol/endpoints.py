@@ -6,6 +6,11 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
+# The PRAGMAs that a request sets before its transaction, and resets after it.
+Pragmas = frozenset[str]
+NO_PRAGMAS: Pragmas = frozenset()
+FOREIGN_KEYS_OFF, RECURSIVE_TRIGGERS = "foreign_keys = OFF", "recursive_triggers = ON"
+
 
 class Endpoint(NamedTuple):
     """Where statements are sent, and how the server has to run them."""
@@ -27,9 +32,8 @@ class Endpoint(NamedTuple):
     is_queued: bool = False
     # It answers a queued write only when that is applied.
     waits: bool = False
-    # The transaction runs with foreign keys off, or recursive triggers. These are no parameters: see `_protocol/chained_transactions.py`.
-    has_keys_off: bool = False
-    has_recursion: bool = False
+    # These are no parameters of the URL: see `chained_transactions.py`.
+    pragmas: Pragmas = NO_PRAGMAS
 
 
 def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:

@@ -527,9 +527,7 @@ class Transaction:
         probed = None if probe is None else request.add(probe.item)
         places = [(write, request.extend(write.dry_run_items)) for write in earlier]
         asked = request.extend(items)
-        clock, results = yield from dry_run(
-            session, request.items, has_keys_off=log.has_keys_off, has_recursion=log.has_recursion
-        )
+        clock, results = yield from dry_run(session, request.items, pragmas=log.pragmas)
         time = take_probe(session, log, clock, probe, None if probed is None else results[probed])
         self.check_usable()
         try:
@@ -573,9 +571,6 @@ class Transaction:
                 self.schema = yield from self.abort_on_conflict(workspace.own_schema())
         if self.schema is None:
             self.schema = yield from schema_after(
-                self._session,
-                self.log.dry_run_items,
-                has_keys_off=self.log.has_keys_off,
-                has_recursion=self.log.has_recursion,
+                self._session, self.log.dry_run_items, pragmas=self.log.pragmas
             )
         return self.schema

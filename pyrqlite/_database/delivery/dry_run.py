@@ -13,7 +13,14 @@ from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._plan.packing.packed_returning import PREAMBLE
 from pyrqlite._protocol import foreign_keys_off
 from pyrqlite._protocol.chained_transactions import RECURSION_OFF, RECURSION_ON, until_error
-from pyrqlite._protocol.endpoints import REQUEST, Endpoint
+from pyrqlite._protocol.endpoints import (
+    FOREIGN_KEYS_OFF,
+    NO_PRAGMAS,
+    RECURSIVE_TRIGGERS,
+    REQUEST,
+    Endpoint,
+    Pragmas,
+)
 from pyrqlite._protocol.messages import Answer, Item, Result, item
 from pyrqlite._sql.pragma import is_pragma
 from pyrqlite._transport.sans_io import Flow
@@ -42,15 +49,11 @@ def dry_run(
     session: Session,
     items: Sequence[Item],
     *,
-    has_keys_off: bool = False,
-    has_recursion: bool = False,
+    pragmas: Pragmas = NO_PRAGMAS,
     ends_at_error: bool = True,
 ) -> Flow[DryRun]:
-    """Run `items` on the leader, and roll them back.
-
-    If it `has_keys_off`, foreign keys are not enforced. If it `has_recursion`, triggers are recursive.
-    """
-    endpoint = REQUEST._replace(has_keys_off=has_keys_off, has_recursion=has_recursion)
+    """Run `items` on the leader, with these PRAGMAs, and roll them back."""
+    endpoint = REQUEST._replace(pragmas=pragmas)
     return retry_missing_table(
         session, VERSIONS, lambda: _dry_run(session, items, endpoint, ends_at_error)
     )
@@ -60,7 +63,7 @@ def _dry_run(
     session: Session, items: Sequence[Item], endpoint: Endpoint, ends_at_error: bool
 ) -> Flow[DryRun]:
     # rqlite's own transactions end at an error, so they cannot undo a setting.
-    has_own_begin = endpoint.has_keys_off or endpoint.has_recursion or not ends_at_error
+    has_own_begin = endpoint.pragmas or not ends_at_error
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
     request = SqlRequest()
     request.add(TAKE_LOCK)
@@ -95,18 +98,18 @@ def _send_with_own_begin(
     session: Session, items: Sequence[Item], endpoint: Endpoint
 ) -> Flow[list[Result]]:
     """Return the results of all statements, also of those after an error."""
-    if endpoint.has_keys_off:
+    if FOREIGN_KEYS_OFF in endpoint.pragmas:
         sent = foreign_keys_off.dry_run_request(items)
     else:
         sent = [*foreign_keys_off.in_transaction(items), "ROLLBACK"]
-    if endpoint.has_recursion:
+    if RECURSIVE_TRIGGERS in endpoint.pragmas:
         sent = [RECURSION_ON, *sent, RECURSION_OFF]
     # The embedded server refuses the PRAGMA, which must not end the dry run.
     _, *results = (yield from send_repeatable(session, [_KEEP_IN_MEMORY, *sent], endpoint)).results
-    if endpoint.has_recursion:
+    if RECURSIVE_TRIGGERS in endpoint.pragmas:
         turned_on, *results, _ = results
         turned_on.check()
-    if endpoint.has_keys_off:
+    if FOREIGN_KEYS_OFF in endpoint.pragmas:
         return foreign_keys_off.dry_run_answer(Answer(results)).results
     return results[1::2]
 

@@ -27,7 +27,12 @@ from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.effects.change_counters import set_rowid
 from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, Chain, chain_of
-from pyrqlite._protocol.endpoints import EXECUTE, Endpoint
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    FOREIGN_KEYS_OFF,
+    RECURSIVE_TRIGGERS,
+    Endpoint,
+)
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
@@ -136,7 +141,9 @@ class WriteRequest:
         # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
         endpoint = self.endpoint
         return self.form.joins and not (
-            endpoint.is_rewritten or endpoint.has_recursion or self.session.options.is_embedded
+            endpoint.is_rewritten
+            or RECURSIVE_TRIGGERS in endpoint.pragmas
+            or self.session.options.is_embedded
         )
 
     def results_in(self, answer: Answer) -> list[Result]:
@@ -162,7 +169,7 @@ class WriteRequest:
         ]
         distinct = {tuple(each): each for each in checks if each is not None}.values()
         head = [watermark, *database_name.record(self.session), *distinct, leave_token]
-        chain = KEYS_OFF if self.endpoint.has_keys_off else PLAIN
+        chain = KEYS_OFF if FOREIGN_KEYS_OFF in self.endpoint.pragmas else PLAIN
         parameters = {**request.parameters, "transaction": False}
         merged = request._replace(body=dumps(chain.items([head, *members])), parameters=parameters)
         return merged, partial(_split, chain, parts, times, [len(head), *map(len, members)])
@@ -197,7 +204,7 @@ class WriteRequest:
             for note in self.notes:  # later reads have to see the time that it has got
                 assert isinstance(note, list)
                 note[1] = now
-        if self.endpoint.has_keys_off:
+        if FOREIGN_KEYS_OFF in self.endpoint.pragmas:
             return {"results": KEYS_OFF.around([*own, commit])}
         if "error" not in commit:
             return {"results": own}

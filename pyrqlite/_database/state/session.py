@@ -22,7 +22,15 @@ from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
 from pyrqlite._logging import logger
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.endpoints import EXECUTE, QUERY, Endpoint, parameters_of, query_endpoint
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    NO_PRAGMAS,
+    QUERY,
+    Endpoint,
+    Pragmas,
+    parameters_of,
+    query_endpoint,
+)
 from pyrqlite._protocol.error_mapping import is_sqlite_error
 from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
 from pyrqlite._protocol.spool import Spool, SpooledItem
@@ -76,9 +84,7 @@ class CallOptions:
     freeze: bool = True
     # If not 0, the result is a stream, with at most so many rows in a batch.
     batch_rows: int = 0
-    # The server has to turn foreign keys off for this write, or recursive triggers on.
-    has_keys_off: bool = False
-    has_recursion: bool = False
+    pragmas: Pragmas = NO_PRAGMAS
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the file of a local node may answer.
@@ -95,6 +101,10 @@ class CallOptions:
         object.__setattr__(self, "read_endpoint", self._read_endpoint())
         allows_local = (self.level or "none").lower() == "none" and self.freshness is None
         object.__setattr__(self, "allows_local", allows_local and not self.batch_rows)
+
+    def with_pragma(self, pragma: str) -> CallOptions:
+        """Return these options with one more PRAGMA for the request."""
+        return self.replace(pragmas=self.pragmas | {pragma})
 
     def _read_endpoint(self) -> Endpoint:
         level = None if self.level is None else self.level.lower()

@@ -57,7 +57,13 @@ from pyrqlite._plan.effects.pragma_effects import (
     with_recursion,
 )
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._protocol.endpoints import EXECUTE, EXECUTE_RETURNING, Endpoint
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    EXECUTE_RETURNING,
+    FOREIGN_KEYS_OFF,
+    RECURSIVE_TRIGGERS,
+    Endpoint,
+)
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
@@ -108,16 +114,12 @@ def write(
             schema = cache.schema if cache.is_fresh() else (yield from current_schema(session))
             planned = schema
             if RECURSION in session.state.settings and may_recurse(statement, schema):
-                planned, options = with_recursion(schema), options.replace(has_recursion=True)
+                planned, options = with_recursion(schema), options.with_pragma(RECURSIVE_TRIGGERS)
             if session.state.foreign_keys is False and may_use_keys([statement], planned):
-                options = options.replace(has_keys_off=True)
+                options = options.with_pragma(FOREIGN_KEYS_OFF)
             plan = WritePlan.of(statement, planned)
             plain = plan.without_returning if statement.has_returning else plan
-            if (
-                plain is None
-                and (options.has_keys_off or options.has_recursion)
-                and not options.queue
-            ):
+            if plain is None and options.pragmas and not options.queue:
                 raise KeysOffError
             outcome = yield from _attempt(session, plain or plan, schema, rows, options)
         except KeyTakenError as taken:
@@ -277,7 +279,7 @@ def send_with_versions(
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
-    if options.has_keys_off or options.has_recursion or options.queue or not options.freeze:
+    if options.pragmas or options.queue or not options.freeze:
         endpoint = _with_options(endpoint, options)
     time, timeout = session.database.schema_cache.time_of(schema), options.timeout
     if options.queue:
@@ -307,19 +309,18 @@ def send_with_versions(
 
 
 def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
-    if options.has_keys_off and (options.queue or not options.freeze):
+    if FOREIGN_KEYS_OFF in options.pragmas and (options.queue or not options.freeze):
         raise NotSupportedError(
             "foreign keys cannot be off for a write with `queue` or without `freeze`: "
             "execute PRAGMA foreign_keys = ON"
         )
-    if options.has_recursion and (options.queue or not options.freeze):
+    if RECURSIVE_TRIGGERS in options.pragmas and (options.queue or not options.freeze):
         raise NotSupportedError(
             "triggers cannot be recursive for a write with `queue` or without `freeze`: "
             "execute PRAGMA recursive_triggers = OFF"
         )
     return endpoint._replace(
-        has_keys_off=options.has_keys_off,
-        has_recursion=options.has_recursion,
+        pragmas=options.pragmas,
         is_rewritten=not options.freeze,
         is_queued=bool(options.queue),
         waits=bool(options.queue and options.wait),

@@ -16,6 +16,7 @@ from pyrqlite._plan.keys.max_key_changes import NO_CHANGES
 from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.provisional_values import ColumnName, provisional_columns
 from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._protocol.endpoints import NO_PRAGMAS
 from pyrqlite._protocol.messages import Item, Rows
 from pyrqlite._replica.file_reader import FileRead
 from pyrqlite._sql.identifiers import fold
@@ -93,10 +94,8 @@ class Log:
         self._waiting_size = 0
         # One of `writes` is neither DDL nor a write of rows.
         self.has_pragma = False
-        # Whether all writes run with foreign keys off, and whether the commit then checks all of those.
-        self.has_keys_off = self.checks_keys = False
-        # Whether all writes run with recursive triggers.
-        self.has_recursion = False
+        # They hold for all writes. With foreign keys off, `checks_keys` has the commit check those.
+        self.pragmas, self.checks_keys = NO_PRAGMAS, False
         self.seeds = Seeds()
         self.deferred = DeferredCopies()
         self.keys = OwnKeys()
@@ -137,13 +136,9 @@ class Log:
             log.savepoint(savepoint.name)
         return log
 
-    def turn_keys_off(self) -> None:
-        """Let all writes run with foreign keys off, also the earlier ones."""
-        self.has_keys_off = True
-
-    def turn_recursion_on(self) -> None:
-        """Let all writes run with recursive triggers, also the earlier ones."""
-        self.has_recursion = True
+    def add_pragma(self, pragma: str) -> None:
+        """Let all writes run with this PRAGMA, also the earlier ones."""
+        self.pragmas |= {pragma}
 
     def check_keys_at_commit(self) -> None:
         """Let the commit fail if any row violates a foreign key."""

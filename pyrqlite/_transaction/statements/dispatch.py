@@ -10,6 +10,7 @@ from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._plan.binding.statement_shape import ignores_schema
 from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan, plan
 from pyrqlite._plan.provisional_values import check_use
+from pyrqlite._protocol.endpoints import RECURSIVE_TRIGGERS
 from pyrqlite._replica.optimistic_reads import log_waiting
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
@@ -64,7 +65,7 @@ def execute_in(
                 planned = plan(statement, used.base)
             if planned is None or planned.may_need_newer_schema:
                 planned = plan(statement, (yield from _schema(session, transaction, statement)))
-            may_recurse = session.state.settings or log.has_recursion
+            may_recurse = session.state.settings or RECURSIVE_TRIGGERS in log.pragmas
             planned = follow_recursion(session, log, planned) if may_recurse else planned
             base, steps, is_first = used.base, len(log.steps), not log.has_used_data
             try:

@@ -23,6 +23,7 @@ from pyrqlite._plan.effects.pragma_effects import (
     with_recursion,
 )
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, RECURSIVE_TRIGGERS
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
@@ -43,15 +44,17 @@ def follow_recursion(
     Raises NotSupportedError if one write of the transaction needs them on, and another one off.
     """
     statement, is_on = planned.statement, RECURSION in session.state.settings
-    if not ((is_on or log.has_recursion) and may_recurse(statement, planned.schema)):
+    if not (
+        (is_on or RECURSIVE_TRIGGERS in log.pragmas) and may_recurse(statement, planned.schema)
+    ):
         return planned
     if not is_on:
         raise mixed_recursion()
-    if not log.has_recursion and any(
+    if RECURSIVE_TRIGGERS not in log.pragmas and any(
         each.is_dml and may_recurse(parse(each.statement), each.schema) for each in log.writes
     ):
         raise mixed_recursion()
-    log.turn_recursion_on()
+    log.add_pragma(RECURSIVE_TRIGGERS)
     return plan(statement, with_recursion(planned.schema))
 
 
@@ -103,7 +106,7 @@ def turn_keys_off(
     Raises NotSupportedError if an earlier write might then do something else.
     """
     log = transaction.log
-    if log.has_keys_off:
+    if FOREIGN_KEYS_OFF in log.pragmas:
         return
     if session.state.foreign_keys is False:
         # A later write may be planned with a schema that lacks this key.
@@ -111,7 +114,7 @@ def turn_keys_off(
         if not (adds_key or may_use_keys([statement], schema)):
             return
         if session.has_sqlite3_interface:  # they were off for all earlier writes too
-            log.turn_keys_off()
+            log.add_pragma(FOREIGN_KEYS_OFF)
             return
     elif not (yield from needs_keys_off(session, transaction, [statement])):
         return
@@ -126,7 +129,7 @@ def turn_keys_off(
                 "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
                 f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"
             )
-    log.turn_keys_off()
+    log.add_pragma(FOREIGN_KEYS_OFF)
     if session.is_migrating and session.state.foreign_keys is not False:
         log.check_keys_at_commit()
 

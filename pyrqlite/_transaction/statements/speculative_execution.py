@@ -17,6 +17,7 @@ from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
 from pyrqlite._plan.replaced_builtins import used_override
 from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
 from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan, Shows, plan_on_new_tables
+from pyrqlite._protocol.endpoints import RECURSIVE_TRIGGERS
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._transaction.log.statement_log import Log
@@ -72,7 +73,7 @@ def write_locally(
     try:
         if not write.is_dml:
             return (yield from _define(session, transaction, write, prepared))
-        if log.has_recursion and prepared.schema and prepared.schema.has_recursion:
+        if RECURSIVE_TRIGGERS in log.pragmas and prepared.schema and prepared.schema.has_recursion:
             raise NeedsServer("its triggers are recursive")
         if type(rows[0]) is not PlainRow and len(rows) == 1:
             transaction.dry_runs.add_values(rows[0])

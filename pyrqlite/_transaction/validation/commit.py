@@ -22,7 +22,10 @@ from pyrqlite._database.system_tables.version_table import assertion
 from pyrqlite._plan.binding.system_table_names import QUEUE, ROW_KEYS
 from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
-from pyrqlite._protocol.endpoints import EXECUTE
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    FOREIGN_KEYS_OFF,
+)
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._replica.optimistic_reads import find_one_time
@@ -202,13 +205,9 @@ class Commit:
                 yield from lock.acquire(lock_tickets.WHOLE_DATABASE)
             asserted = yield from self._asserted(has_waited)
             if session.state.foreign_keys is False and _may_meet_new_keys(log):
-                log.turn_keys_off()
+                log.add_pragma(FOREIGN_KEYS_OFF)
             turn = lock.turn_id
-            endpoint = EXECUTE
-            if log.has_keys_off or log.has_recursion:
-                endpoint = EXECUTE._replace(
-                    has_keys_off=log.has_keys_off, has_recursion=log.has_recursion
-                )
+            endpoint = EXECUTE._replace(pragmas=log.pragmas) if log.pragmas else EXECUTE
             notes = checked_notes(session, log.write_set, assertion(asserted, waits=turn is None))
             try:
                 return (

@@ -136,8 +136,7 @@ def _run_again(
         clock, results = yield from dry_run(
             session,
             request.items,
-            has_keys_off=log.has_keys_off,
-            has_recursion=log.has_recursion,
+            pragmas=log.pragmas,
             ends_at_error=not has_errors,
         )
     else:

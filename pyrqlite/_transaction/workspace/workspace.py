@@ -16,6 +16,7 @@ from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._plan.conflicts.predicate import Cover, Row
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost
 from pyrqlite._plan.sandboxing.supported_writes import redefined_table
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import Digest
@@ -282,7 +283,7 @@ class Workspace:
             self._sandbox.reset()
             self._applied, self._applied_rows, self._loading = 0, 0, None
         self._extra = False
-        if self._log.has_keys_off:
+        if FOREIGN_KEYS_OFF in self._log.pragmas:
             self._sandbox.enforce_foreign_keys(False)
         steps = self._log.steps
         while self._applied < len(steps):  # it need not follow what the server has answered

@@ -16,7 +16,13 @@ from typing import NamedTuple
 
 from pyrqlite._database.system_tables.version_table import KEEP_SO_FAR
 from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, RECURSION_OFF, Chain, chain_of
-from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    RECURSIVE_TRIGGERS,
+    REQUEST,
+    Endpoint,
+    as_transaction,
+)
 from pyrqlite._protocol.error_mapping import is_sqlite_error
 from pyrqlite._protocol.foreign_keys_off import AS_WRITE, ASSERT_OFF
 from pyrqlite._protocol.messages import Item, Result, item, parse_answer
@@ -122,7 +128,7 @@ def _foreign_keys(server: _Server) -> bool | None:
 
 
 def _recursive_triggers(server: _Server) -> bool:
-    chain = chain_of(EXECUTE._replace(has_recursion=True))
+    chain = chain_of(EXECUTE._replace(pragmas=frozenset({RECURSIVE_TRIGGERS})))
     assert chain is not None
     if server.failures(EXECUTE, [RECURSION_OFF]) != [False]:  # it could not be undone
         return False
