@@ -20,7 +20,7 @@ from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._database.delivery.exactly_once import IdempotentWrite
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.session import ConnectionState, Outcome, call_options, pending_writes
-from pyrqlite._database.state.transaction_mode import Mode
+from pyrqlite._database.state.transaction_mode import SQLITE3, Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.transaction_control import migrating
@@ -149,7 +149,7 @@ class BaseConnection(Generic[R]):
 
         :meta private:
         """
-        self.session.has_sqlite3_interface = True
+        self.session.conventions = SQLITE3
         self.session.state.foreign_keys = False
         self.session.client_state()
 
@@ -228,14 +228,14 @@ class BaseConnection(Generic[R]):
 
     def _set_isolation_level(self, name: str | None) -> None:
         mode = Mode.of(name)
-        if self.in_transaction and not (mode.like_sqlite3 and self._mode.like_sqlite3):
+        if self.in_transaction and not (mode.is_legacy and self._mode.is_legacy):
             raise ProgrammingError("commit or roll back before another isolation level is set")
         self.session.mode = mode
         if not self.in_transaction and self._transaction is not None:
             self._transaction.discard()
 
     def _autocommit(self) -> int:
-        return LEGACY_TRANSACTION_CONTROL if self._mode.like_sqlite3 else self._mode.autocommit
+        return LEGACY_TRANSACTION_CONTROL if self._mode.is_legacy else self._mode.autocommit
 
     def cursor(
         self,

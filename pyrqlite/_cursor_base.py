@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, overload
 from pyrqlite._database.state.outcome import ConnectionState, PendingRowid
 from pyrqlite._database.state.session import CallOptions, Outcome, pending_writes
 from pyrqlite._database.state.session import StatementOptions as StatementOptions
+from pyrqlite._database.state.transaction_mode import PEP_249
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
@@ -51,7 +52,7 @@ class BaseCursor(Generic[R]):
         self._defaults = options or connection.defaults
         self._closed = False
         session = connection._session
-        self._like_sqlite3 = session is not None and session.has_sqlite3_interface
+        self._conventions = PEP_249 if session is None else session.conventions
         self._rows: Sequence[Any] | None = None
         self._position = 0
         # If the result is a stream, the rows after `_rows`.
@@ -119,7 +120,7 @@ class BaseCursor(Generic[R]):
             record_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
         self._rows, self._position, self.rowcount = None, 0, -1
-        if not self._like_sqlite3:
+        if not self._conventions.connection_lastrowid:
             self._rowid = None
         if (session := self._connection._session) is not None:
             self._has_raw_texts = self._connection.text_factory is not str
@@ -179,7 +180,7 @@ class BaseCursor(Generic[R]):
         """
         if self._description is None and self._columns is not None:
             self._description = _describe(
-                tuple(self._columns), self._detect_types, not self._like_sqlite3
+                tuple(self._columns), self._detect_types, not self._conventions.hides_type_codes
             )
         return self._description
 
@@ -364,7 +365,7 @@ class BaseCursor(Generic[R]):
 
     def _show(self, outcome: Outcome) -> None:
         """Show the outcome of `execute`. In `sqlite3` only that sets `lastrowid`, to the last of the connection."""
-        if self._like_sqlite3 and not self._connection.closed:
+        if self._conventions.connection_lastrowid and not self._connection.closed:
             state = self._connection.session.state
             self._rowid, self._state = outcome.pending_rowid or outcome.lastrowid, None
             if state.pending_rowid is not None:
@@ -376,7 +377,7 @@ class BaseCursor(Generic[R]):
     def _set_result(self, outcome: Outcome) -> None:
         """Show the count and the rows of a statement."""
         self.rowcount = outcome.rowcount
-        if not self._like_sqlite3:
+        if not self._conventions.connection_lastrowid:
             self._rowid = outcome.pending_rowid or outcome.lastrowid
         if outcome.columns is None:
             return

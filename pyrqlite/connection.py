@@ -83,7 +83,7 @@ class Connection(BaseConnection[R]):
         return acquire(self.options)
 
     def _set_isolation_level(self, name: str | None) -> None:
-        if name is None and self._mode.like_sqlite3:
+        if name is None and self._mode.is_legacy:
             self.commit()  # as `sqlite3` does
         super()._set_isolation_level(name)
 

@@ -96,7 +96,7 @@ def execute_anywhere(
             # Only the server knows whether an extension has given it the functions that `sqlite3` has.
             missing = _MISSING_FUNCTION.match(str(error).lower())
             if not (
-                session.has_sqlite3_interface
+                session.conventions.emulates_math
                 and missing
                 and missing[1] in MATH_FUNCTIONS - client.names
             ):
@@ -357,7 +357,7 @@ class _ClientRun:
         yield from self._follow_foreign_keys(sandbox)
         is_first = session.transaction is None
         writes = write.is_dml and not (
-            session.mode.like_sqlite3 and begins_with_common_tables(write)
+            session.mode.rules.begins_at_first_write and begins_with_common_tables(write)
         )
         transaction = session.for_statement(writes=writes)
         try:

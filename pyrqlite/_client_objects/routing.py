@@ -65,7 +65,7 @@ def client_cause(
     """Return why the server cannot run a statement, as a part of a sentence; None if it can."""
     client, kind = session.client_state(), statement.kind
     if kind is StatementKind.ATTACHMENT:
-        return "open a local file" if session.has_sqlite3_interface else None
+        return "open a local file" if session.conventions.allows_attach else None
     if kind in _NEVER or (
         kind is StatementKind.PRAGMA and pragma_kind(statement) in _OF_CONNECTION
     ):
@@ -147,7 +147,7 @@ def may_need_client(
     if client is None:
         return False
     # A view or a trigger that it makes may bring a function to a later statement.
-    names = client.names | MATH_FUNCTIONS if session.has_sqlite3_interface else client.names
+    names = client.names | MATH_FUNCTIONS if session.conventions.emulates_math else client.names
     if names and not names.isdisjoint(operations_in(statement.tree)):
         return True
     return (yield from client_cause(session, statement, options)) is not None

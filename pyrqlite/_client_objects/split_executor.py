@@ -44,11 +44,11 @@ def write_split(
     session.drop_refused()
     split = yield from _split_of(session, statement)
     was_open = session.transaction is not None and session.transaction.is_open
-    like_sqlite3 = session.mode.like_sqlite3
+    rules = session.mode.rules
 
     def attempt(transaction: Transaction) -> Flow[Outcome]:
         transaction.check_usable()
-        if like_sqlite3:  # the query has to see what the last holder has written
+        if rules.writers_lock:  # the query has to see what the last holder has written
             yield from transaction.abort_on_conflict(transaction.lock.acquire(WHOLE_DATABASE))
         used = yield from _split_of(session, statement)
         outcome = yield from run_split(session, transaction, used, rows, run)
@@ -64,7 +64,7 @@ def write_split(
 
     # `sqlite3` begins a transaction only if the statement begins with the verb.
     transaction = session.for_statement(
-        writes=not (like_sqlite3 and begins_with_common_tables(statement))
+        writes=not (rules.begins_at_first_write and begins_with_common_tables(statement))
     )
     if not rows:
         return Outcome(rowcount=0)
@@ -73,7 +73,7 @@ def write_split(
     if transaction is None:
         return (yield from in_own_transaction(session, attempt))
     flow = attempt(transaction)
-    if like_sqlite3 and not was_open:
+    if rules.begins_at_first_write and not was_open:
         flow = as_first_statement(session, transaction, flow)
     return (yield from flow)
 

@@ -306,7 +306,7 @@ class _Wait:
         """Raise _GaveUpError if it is no use to wait longer. These tickets ahead are of this process."""
         ticket, now = self._ticket, monotonic()
         # Programs for `sqlite3`, and those that ask for a lock, may pass a connection on to another thread.
-        is_unasked = ticket.names == ONE_WRITE and not self._session.mode.like_sqlite3
+        is_unasked = ticket.names == ONE_WRITE and not self._session.mode.rules.waits_for_own_thread
         if (is_unasked or ticket.is_optional) and any(each.is_of_caller for each in of_process):
             raise _locked(
                 "Another connection of this thread or task has locked the database. Nothing was written. "

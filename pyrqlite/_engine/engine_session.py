@@ -87,10 +87,20 @@ class EngineSession(Session):
         mode, transaction = self.mode, self._transaction
         if transaction is not None and not transaction.takes_statements:
             transaction = self.drop_refused()
-        if mode.like_sqlite3 and transaction is not None and transaction.status is IDLE:
+        if (
+            mode.rules.begins_at_first_write
+            and transaction is not None
+            and transaction.status is IDLE
+        ):
             transaction = transaction.resume(writes=writes)
-        if transaction is None and not mode.autocommit and (writes or not mode.like_sqlite3):
-            transaction = Transaction(self, mode.isolation, is_explicit=mode.like_sqlite3)
+        if (
+            transaction is None
+            and not mode.autocommit
+            and (writes or not mode.rules.begins_at_first_write)
+        ):
+            transaction = Transaction(
+                self, mode.isolation, is_explicit=mode.rules.begins_at_first_write
+            )
             self._transaction = transaction
             if self.database.local is not None:
                 self.see_writes(of_machine=True)

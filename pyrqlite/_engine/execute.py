@@ -211,7 +211,7 @@ def _in_transaction(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, writes: bool
 ) -> Flow[Outcome] | None:
     """Return the flow that runs a statement in its transaction; None if it has none."""
-    if not session.mode.like_sqlite3:
+    if not session.mode.rules.begins_at_first_write:
         if (transaction := session.for_statement(writes=writes)) is None:
             return None
         return execute_in(session, transaction, statement, rows, options)
@@ -283,7 +283,7 @@ def _calls_writing_function(query: Statement) -> bool:
 
 def _is_in_sqlite_transaction(session: EngineSession) -> bool:
     """Return whether `sqlite3` would be in a transaction now. There, reads alone begin none."""
-    if session.has_sqlite3_interface and session.mode.is_always_open:
+    if session.conventions.always_in_transaction and session.mode.is_always_open:
         return True  # `autocommit=False`
     return session.transaction is not None and not session.transaction.has_only_read
 

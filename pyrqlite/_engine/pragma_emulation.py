@@ -74,10 +74,10 @@ def _set_foreign_keys(
 ) -> Flow[bool]:
     """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
     state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
-    is_inside = (session.has_sqlite3_interface and session.mode.is_always_open) or (
+    is_inside = (session.conventions.always_in_transaction and session.mode.is_always_open) or (
         open_ is not None and (open_.is_explicit or bool(open_.log.writes))
     )
-    if is_inside and session.has_sqlite3_interface:
+    if is_inside and session.conventions.keys_start_off:
         return True
     if is_on and not (yield from _holds(session, statement, options)):
         return False

@@ -103,7 +103,7 @@ def _one_by_one(
             yield from execute(session, statement.text, None, options)
 
     is_one = all(each.kind in _OF_TRANSACTIONS for each in statements) and (
-        not session.has_sqlite3_interface or any(each.is_temporary for each in statements)
+        not session.conventions.partial_scripts or any(each.is_temporary for each in statements)
     )
     session.mode = replace(mode, autocommit=True)
     try:
@@ -194,7 +194,11 @@ def _send(
     has_keys_off = yield from needs_keys_off(session, session.transaction, kept)
     pragmas = frozenset({FOREIGN_KEYS_OFF}) if has_keys_off else NO_PRAGMAS
     options = replace(options, queue=False, wait=False, pragmas=pragmas)
-    if has_keys_off and session.state.foreign_keys is None and not session.mode.like_sqlite3:
+    if (
+        has_keys_off
+        and session.state.foreign_keys is None
+        and not session.mode.rules.assumes_keys_off
+    ):
         # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
         tables = map(quote_text, filled_before_parents(kept))
         kept = [*kept, *(parse(check_keys(table)) for table in tables)]

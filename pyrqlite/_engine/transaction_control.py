@@ -22,7 +22,7 @@ from pyrqlite.errors import (
 
 def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
     """Run a statement of transaction control."""
-    if session.mode.like_sqlite3:
+    if session.mode.rules.begins_at_first_write:
         session.for_statement(writes=False)  # it ends one that was postponed
     is_active = session.transaction is not None or session.mode.is_always_open
     match statement.tree:
@@ -140,7 +140,7 @@ def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
             yield
         finally:
             session.is_migrating = before
-    if session.mode.like_sqlite3 and not (was_open or transaction.lock.is_taken):
+    if session.mode.rules.begins_at_first_write and not (was_open or transaction.lock.is_taken):
         transaction.postpone()
 
 

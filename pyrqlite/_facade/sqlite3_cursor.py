@@ -161,7 +161,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         if not checks.has_any:
             return False
         is_hidden = yield from checks.check(session, statement)
-        may_begin = session.mode.like_sqlite3 and not session.mode.autocommit
+        may_begin = session.mode.rules.begins_at_first_write and not session.mode.autocommit
         if may_begin and statement.kind is StatementKind.WRITE and not connection.in_transaction:
             checks.allow(sqlite3.SQLITE_TRANSACTION, "BEGIN")
         return is_hidden

@@ -185,7 +185,10 @@ class Transaction:
         """Wait for a rollback. Else a repeated commit would succeed, and store nothing."""
         session = self._session
         # A program for `sqlite3` believes that its writes are still there, and may add more.
-        expects_writes = session.mode.like_sqlite3 or session.has_sqlite3_interface
+        expects_writes = (
+            session.mode.rules.conflict_needs_rollback
+            or session.conventions.conflict_needs_rollback
+        )
         is_refused = isinstance(error, SerializationError) and not expects_writes
         self.error = error
         self._leave(REFUSED if is_refused else FAILED)
@@ -441,7 +444,7 @@ class Transaction:
         return (
             self.log.is_serializable
             and not self.lock.tickets
-            and not (self._session.has_conflicted or self._session.mode.like_sqlite3)
+            and not (self._session.has_conflicted or self._session.mode.rules.writers_lock)
         )
 
     def needs_one_time(self) -> bool:

@@ -17,7 +17,7 @@ from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.state.outcome import Outcome as Outcome
 from pyrqlite._database.state.read_your_writes import OwnWrites
 from pyrqlite._database.state.server_versions import list_versions
-from pyrqlite._database.state.transaction_mode import Mode
+from pyrqlite._database.state.transaction_mode import PEP_249, Conventions, Mode
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
 from pyrqlite._logging import logger
@@ -185,8 +185,7 @@ class Session:
     start_keeper: Callable[[Session], None] = lambda _: None
     # The same for the freshness of a local file: see `_replica/poller.py`.
     start_poller: Callable[[Session], None] = lambda _: None
-    # The connection is one of `pyrqlite.sqlite3` or of `sqlite+rqlite://`, in any mode.
-    has_sqlite3_interface: bool = False
+    conventions: Conventions = PEP_249
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
     has_text_factory: bool = False
     # How many pipeline blocks are open.

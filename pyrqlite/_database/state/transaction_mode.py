@@ -18,14 +18,61 @@ class Isolation(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
+class Rules:
+    """How transactions begin and wait. Only the two values below exist."""
+
+    # Reads begin no transaction. INSERT, REPLACE, UPDATE and DELETE do, but not after WITH.
+    begins_at_first_write: bool = False
+    # A writer takes the lock of the database first, and then reads only at the leader.
+    writers_lock: bool = False
+    # New rows get SQLite's next key, and no reserved one.
+    gapless_keys: bool = False
+    # A write waits for a lock that its own thread holds: the other connection may be passed on.
+    waits_for_own_thread: bool = False
+    # Until a PRAGMA sets them, DROP TABLE and dumps act as with foreign keys off.
+    assumes_keys_off: bool = False
+    # After a conflict in the commit, statements fail until a rollback.
+    conflict_needs_rollback: bool = False
+
+
+OPTIMISTIC = Rules()
+# Those of `sqlite3.LEGACY_TRANSACTION_CONTROL`.
+LEGACY = Rules(True, True, True, True, True, True)
+
+
+@dataclass(frozen=True, slots=True)
+class Conventions:
+    """Where the interfaces of PEP 249 and of `sqlite3` differ, in any mode. Only the two values below exist."""
+
+    # `lastrowid` is that of the connection, and only `execute` sets it.
+    connection_lastrowid: bool = False
+    # `description` has None in place of each type.
+    hides_type_codes: bool = False
+    # Foreign keys are off from the start, so that can still be applied to the earlier writes of a transaction.
+    keys_start_off: bool = False
+    # With `autocommit=False`, VACUUM and PRAGMA foreign_keys are always inside a transaction.
+    always_in_transaction: bool = False
+    # A script that the client runs statement by statement keeps what has succeeded.
+    partial_scripts: bool = False
+    allows_attach: bool = False
+    # The client computes the mathematical functions that the server lacks.
+    emulates_math: bool = False
+    # As in `Rules`.
+    conflict_needs_rollback: bool = False
+
+
+PEP_249 = Conventions()
+SQLITE3 = Conventions(True, True, True, True, True, True, True, True)
+
+
+@dataclass(frozen=True, slots=True)
 class Mode:
     """What `autocommit` and `isolation_level` mean together. By default each statement is in a transaction."""
 
     # Only BEGIN, SAVEPOINT and a transaction block begin a transaction.
     autocommit: bool = False
     isolation: Isolation = Isolation.SERIALIZABLE
-    # As in `sqlite3`, reads begin no transaction, and writers wait for each other.
-    like_sqlite3: bool = False
+    rules: Rules = OPTIMISTIC
     # The `isolation_level` of `sqlite3`. As there, it is kept while `autocommit` overrides it.
     sqlite3_level: str | None = ""
 
@@ -51,24 +98,29 @@ class Mode:
     def with_autocommit(self, value: int) -> Mode:
         """Return the mode after `Connection.autocommit` is set to True, False or LEGACY_TRANSACTION_CONTROL."""
         if value == LEGACY_TRANSACTION_CONTROL:
-            return replace(self, like_sqlite3=True, autocommit=self.sqlite3_level is None)
-        if not self.like_sqlite3 and self.autocommit == value:
+            return replace(self, rules=LEGACY, autocommit=self.sqlite3_level is None)
+        if not self.is_legacy and self.autocommit == value:
             return self
-        return replace(self, like_sqlite3=False, autocommit=bool(value))
+        return replace(self, rules=OPTIMISTIC, autocommit=bool(value))
+
+    @property
+    def is_legacy(self) -> bool:
+        """Whether `autocommit` and `isolation_level` have the values and the meanings of `sqlite3`."""
+        return self.rules is LEGACY
 
     @property
     def isolation_level(self) -> str | None:
         """The value of `Connection.isolation_level`."""
-        if self.like_sqlite3:
+        if self.is_legacy:
             return self.sqlite3_level
         return "AUTOCOMMIT" if self.autocommit else self.isolation.value
 
     @property
     def is_always_open(self) -> bool:
         """Whether every statement belongs to a transaction."""
-        return not (self.autocommit or self.like_sqlite3)
+        return not (self.autocommit or self.rules.begins_at_first_write)
 
     @property
     def begins_with_lock(self) -> bool:
         """Whether a transaction has only begun when it has the lock of the database."""
-        return self.like_sqlite3 and self.sqlite3_level in ("IMMEDIATE", "EXCLUSIVE")
+        return self.is_legacy and self.sqlite3_level in ("IMMEDIATE", "EXCLUSIVE")

@@ -69,7 +69,7 @@ def reserve_keys(
     avoids_leader = (
         session.database.local is not None or not call_options(session.options).read_kind.led
     )
-    size = ranges.size(name, count, is_far=avoids_leader and not session.mode.like_sqlite3)
+    size = ranges.size(name, count, is_far=avoids_leader and not session.mode.rules.gapless_keys)
     reserve = partial(_reserve, session, table, size, after, piggyback)
     with ranges.reserving(name):
         following = yield from retry_missing_table(
@@ -213,7 +213,7 @@ def avoid_reserved_keys(
     # The server finds the key of the first row, and the others follow it, unless that row is skipped.
     if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
         return keyed
-    if session.mode.like_sqlite3:  # its programs expect no gaps
+    if session.mode.rules.gapless_keys:  # its programs expect no gaps
         return keyed
     first = yield from reserve_keys(session, insert.table, len(insert.numbers) * len(rows))
     return keyed if first is None else with_keys(plan, rows, first)

@@ -56,7 +56,7 @@ def execute_in(
     try:
         if transaction.log.waiting:
             log_waiting(session, transaction.log)
-        if session.mode.like_sqlite3 or session.contended_names:
+        if session.mode.rules.writers_lock or session.contended_names:
             yield from _lock_first(session, transaction, statement)
         for may_repeat in _MAY_REPEAT:
             log = transaction.log
@@ -261,7 +261,7 @@ def _lock_first(session: Session, transaction: Transaction, statement: Statement
     Writers wait for each other if the connection is like one of `sqlite3`. Others lock what the last transaction
     had a conflict about, unless the application locks something.
     """
-    if session.mode.like_sqlite3:
+    if session.mode.rules.writers_lock:
         writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
         if writes or statement.locks:
             yield from transaction.lock.acquire(WHOLE_DATABASE)

@@ -89,7 +89,7 @@ def _is_intact(transaction: Transaction, table: Table) -> bool:
 
 def takes_keys_of_sqlite(session: Session) -> bool:
     """Return whether writers have the database lock. Then they need no reservation, and leave no gaps."""
-    return session.mode.like_sqlite3
+    return session.mode.rules.gapless_keys
 
 
 def _reads_sequences(plan: Plan) -> bool:

@@ -70,7 +70,9 @@ def needs_keys_off(
         if not any(map(_may_change_rows, statements)):
             return False
         return may_use_keys(statements, (yield from current_schema(session)))
-    keeps_children = session.is_migrating or (wanted is None and session.mode.like_sqlite3)
+    keeps_children = session.is_migrating or (
+        wanted is None and session.mode.rules.assumes_keys_off
+    )
     dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
     is_off = wanted is None and bool(filled_before_parents(statements))
     if not (is_off or dropped):
@@ -113,7 +115,7 @@ def turn_keys_off(
         adds_key = schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKey)
         if not (adds_key or may_use_keys([statement], schema)):
             return
-        if session.has_sqlite3_interface:  # they were off for all earlier writes too
+        if session.conventions.keys_start_off:  # they were off for all earlier writes too
             log.add_pragma(FOREIGN_KEYS_OFF)
             return
     elif not (yield from needs_keys_off(session, transaction, [statement])):

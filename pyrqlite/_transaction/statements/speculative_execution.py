@@ -225,7 +225,11 @@ def _check_overrides(workspace: Workspace, plan: Plan) -> None:
 
 def _needs_count(session: Session, write: Write, plan: WritePlan) -> bool:
     """Return whether to count the rows of triggers. Only with the lock of `sqlite3` does that add no conflicts."""
-    if not session.mode.like_sqlite3 or session.state.total_changes is None or plan.schema is None:
+    if (
+        not session.mode.rules.writers_lock
+        or session.state.total_changes is None
+        or plan.schema is None
+    ):
         return False
     if not (write.has_known_tables and plan.counts.has_side_effects):
         return False
