@@ -14,7 +14,6 @@ from logging import LogRecord
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
 from pyrqlite import errors
-from pyrqlite._client_objects.python_functions import Function
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._database.delivery.exactly_once import IdempotentWrite
@@ -22,7 +21,7 @@ from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.session import ConnectionState, Outcome, call_options, pending_writes
 from pyrqlite._database.state.transaction_mode import SQLITE3, Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
-from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.engine_session import ClientObjects, EngineSession
 from pyrqlite._engine.transaction_control import migrating
 from pyrqlite._fork_safety import fork_barrier, lock_owners, with_lock
 from pyrqlite._instrumentation import observed
@@ -86,6 +85,13 @@ if TYPE_CHECKING:
 _MOST_HELD_RECORDS = 1000
 
 
+def _open_client() -> ClientObjects:
+    with fork_barrier():
+        from pyrqlite._client_objects import Client
+
+    return Client()
+
+
 class BaseConnection(Generic[R]):
     """The state of a connection."""
 
@@ -142,6 +148,7 @@ class BaseConnection(Generic[R]):
             is_alive=lambda: (connection := reference()) is not None and connection._is_usable(),
             start_keeper=start_keeper,
             start_poller=start_poller,
+            open_client=_open_client,
         )
 
     def use_sqlite3_interface(self) -> None:
@@ -158,9 +165,7 @@ class BaseConnection(Generic[R]):
 
         :meta private:
         """
-        self.session.client_state().define(
-            name, arguments, Function("scalar", function, is_deterministic=True)
-        )
+        self.session.client_state().define_scalar(name, arguments, function)
 
     @property
     def has_private_tables(self) -> bool:

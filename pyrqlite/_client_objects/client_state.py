@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from pyrqlite._client_objects.python_functions import Authorizer, Function, Functions
 from pyrqlite._database.state.session import Session, lock_timeout
+from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._fork_safety import fork_barrier
 
 if TYPE_CHECKING:
@@ -14,6 +15,11 @@ if TYPE_CHECKING:
 
 # After a fork. To close one would roll back the parent's writes in its files.
 _of_parent: list[ConnectionSandbox] = []
+
+
+def state_of(session: EngineSession) -> ClientState:
+    """Return the client-only objects of a connection, with all that the engine does not see of them."""
+    return cast("ClientState", session.client_state())
 
 
 class ClientState:

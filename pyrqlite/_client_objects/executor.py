@@ -16,6 +16,7 @@ from copy import copy
 from typing import TYPE_CHECKING
 
 from pyrqlite._client_objects.attach import attach
+from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.constant_folding import constant_calls
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.prefetch_plan import query_covers
@@ -31,7 +32,7 @@ from pyrqlite._client_objects.stable_column_names import add_value, arranged, re
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import CallOptions, Outcome
-from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.engine_session import EngineSession, Server
 from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
 from pyrqlite._plan.conflicts.predicate import Layout, Row
@@ -64,8 +65,6 @@ from pyrqlite.types import Value
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-# Runs a statement that has nothing of the client.
-Server = Callable[[EngineSession, Statement, Rows, CallOptions], Flow[Outcome]]
 _Fetched = list[tuple[Layout, Sequence[Row]]]
 _MOST_RECURRING_VALUES = 32  # the texts for longer lists are not worth a place in a cache
 _MISSING_FUNCTION = re.compile(r"no such function: (\w+)")
@@ -79,7 +78,7 @@ def execute_anywhere(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, server: Server
 ) -> Flow[Outcome]:
     """Run a statement of a connection that may have something of its own. Raises ClientRunError."""
-    client = session.client_state()
+    client = state_of(session)
     while True:
         try:
             cause = None
@@ -108,7 +107,7 @@ class _ClientRun:
     """One statement."""
 
     def __init__(self, session: EngineSession, options: CallOptions, server: Server) -> None:
-        self._session, self._client, self._server = session, session.client_state(), server
+        self._session, self._client, self._server = session, state_of(session), server
         self._options = options.replace(batch_rows=0)
 
     def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[Outcome]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pyrqlite._client_objects.client_state import ClientState
+from pyrqlite._client_objects.client_state import ClientState, state_of
 from pyrqlite._client_objects.name_resolution import Placement
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import CallOptions
@@ -63,7 +63,7 @@ def client_cause(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[str | None]:
     """Return why the server cannot run a statement, as a part of a sentence; None if it can."""
-    client, kind = session.client_state(), statement.kind
+    client, kind = state_of(session), statement.kind
     if kind is StatementKind.ATTACHMENT:
         return "open a local file" if session.conventions.allows_attach else None
     if kind in _NEVER or (
@@ -141,11 +141,7 @@ def may_need_client(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
     """Return whether a statement has to run by itself, and not in a script or as the pages of a stream."""
-    client = session.client
-    if statement.is_temporary:
-        return True
-    if client is None:
-        return False
+    client = state_of(session)
     # A view or a trigger that it makes may bring a function to a later statement.
     names = client.names | MATH_FUNCTIONS if session.conventions.emulates_math else client.names
     if names and not names.isdisjoint(operations_in(statement.tree)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.routing import has_own_ddl, schema_if_allowed
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.state.session import CallOptions, Outcome
@@ -88,7 +89,7 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[Split]:
         schema = with_recursion(schema)
     if schema is None:
         raise NeedsServer("the user may not read the schema")
-    sandbox = session.client and session.client.sandbox
+    sandbox = state_of(session).sandbox
     views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
     if not statement.recurs:
         return Split(statement, schema, views)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Any, Protocol
 from weakref import ref
 
-from pyrqlite._client_objects.client_state import ClientState
-from pyrqlite._database.state.session import Session
+from pyrqlite._database.prepare import Rows
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.transaction import COMMITTING, ENDED, IDLE, REFUSED, Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error, OperationalError
@@ -27,19 +29,54 @@ class OpenStream(Protocol):
         """Raise this error in place of further rows."""
 
 
+# Runs a statement that needs nothing of the client.
+Server = Callable[["EngineSession", Statement, Rows, CallOptions], Flow[Outcome]]
+
+
+class ClientObjects(Protocol):
+    """The TEMP objects, attached files and Python functions of one connection."""
+
+    @property
+    def is_empty(self) -> bool: ...
+    @property
+    def has_tables(self) -> bool: ...
+    def execute(
+        self,
+        session: EngineSession,
+        statement: Statement,
+        rows: Rows,
+        options: CallOptions,
+        server: Server,
+    ) -> Flow[Outcome]: ...
+    def may_need(
+        self, session: EngineSession, statement: Statement, options: CallOptions
+    ) -> Flow[bool]: ...
+    def define_scalar(self, name: str, arguments: int, function: Callable[..., Any]) -> None: ...
+    def leave_to_parent(self) -> None: ...
+    def close(self) -> None: ...
+
+
 @dataclass(slots=True)
 class EngineSession(Session):
     """A session that decides which transaction a statement belongs to."""
 
     streams: set[ref[OpenStream]] = field(default_factory=set)
-    client: ClientState | None = None
+    client: ClientObjects | None = None
+    open_client: Callable[[], ClientObjects] | None = None
     _transaction: Transaction | None = None
 
-    def client_state(self) -> ClientState:
+    def client_state(self) -> ClientObjects:
         """Return `client`, which most connections never need."""
         if self.client is None:
-            self.client = ClientState()
+            assert self.open_client is not None
+            self.client = self.open_client()
         return self.client
+
+    def may_need_client(self, statement: Statement, options: CallOptions) -> Flow[bool]:
+        """Return whether a statement has to run by itself, and not in a script or as the pages of a stream."""
+        if self.client is None or statement.is_temporary:
+            return statement.is_temporary
+        return (yield from self.client.may_need(self, statement, options))
 
     @property
     def transaction(self) -> Transaction | None:

@@ -7,7 +7,6 @@ from contextlib import suppress
 from functools import partial
 from time import monotonic
 
-from pyrqlite._client_objects.executor import execute_anywhere
 from pyrqlite._database.delivery import database_name
 from pyrqlite._database.prepare import (
     Prepared,
@@ -108,7 +107,11 @@ def _execute_anywhere(
 ) -> Flow[Outcome]:
     if statement.calls_state:
         yield from _find_last_rowid(session, statement)
-    return (yield from execute_anywhere(session, statement, rows, options, _execute_on_server))
+    return (
+        yield from session.client_state().execute(
+            session, statement, rows, options, _execute_on_server
+        )
+    )
 
 
 def _execute_on_server(

@@ -6,7 +6,6 @@ from collections.abc import Sequence, Set
 from dataclasses import replace
 from itertools import chain, groupby, repeat
 
-from pyrqlite._client_objects.routing import may_need_client
 from pyrqlite._database.delivery.exactly_once import (
     MOST_PREPARATIONS,
     OldSchemaError,
@@ -84,7 +83,7 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
     yield from commit_open(session)
     statements = [parse(text) for text in split(script)]
     for statement in statements:
-        if (yield from may_need_client(session, statement, options)):
+        if (yield from session.may_need_client(statement, options)):
             yield from _one_by_one(session, statements, options)
             break
     else:

@@ -15,7 +15,6 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Any
 
-from pyrqlite._client_objects.routing import may_need_client
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database.prepare import adapt_row
 from pyrqlite._database.reads.query import read, send_read
@@ -237,7 +236,7 @@ def _pager(
     # A key that is not UTF-8 could not be sent back.
     if not statement.is_stateless or options.queue or session.has_text_factory:
         return None
-    if (yield from may_need_client(session, statement, options)):
+    if (yield from session.may_need_client(statement, options)):
         return None
     transaction = session.for_statement(writes=False)
     # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.name_resolution import Placement
 from pyrqlite._client_objects.python_functions import Authorizer
 from pyrqlite._client_objects.routing import schema_of
@@ -147,7 +148,7 @@ def _sandbox_for(
     session: EngineSession, statement: Statement, schema: Schema
 ) -> Iterator[ConnectionSandbox]:
     """Return a block with the connection's sandbox, in which all exists that a statement may use."""
-    sandbox = session.client_state().open(session)
+    sandbox = state_of(session).open(session)
     placement = Placement(statement, sandbox, schema)
     has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
     names = placement.shared if has_rows else schema.objects

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, ClassVar, NoReturn, cast
 
 import pyrqlite
+from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.python_functions import Authorizer, Function
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.pragma_emulation import configure_foreign_keys
@@ -111,7 +112,7 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
         if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
         self.use_sqlite3_interface()
-        client = self.session.client_state()
+        client = state_of(self.session)
         client.is_read_only, client.is_redirected = target.is_read_only, redirected_path
 
     def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
@@ -313,7 +314,7 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
         self._define(name, None, Function("collation", callback))
 
     def _define(self, name: str, count: int | None, function: Function) -> None:
-        self.session.client_state().define(name, count, function)
+        state_of(self.session).define(name, count, function)
 
     def set_authorizer(self, authorizer_callback: Authorizer | None) -> None:
         """Have a function allow or deny the actions of each statement. That costs one more read for each.

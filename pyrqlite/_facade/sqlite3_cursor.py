@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
 import pyrqlite
+from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._engine.transaction_control import commit_open, rollback
@@ -118,7 +119,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
         progress, client = (
             Progress(self._connection._interrupts),
-            self._connection.session.client_state(),
+            state_of(self._connection.session),
         )
         outer, client.must_stop = client.must_stop, progress.must_stop
         try:
@@ -133,7 +134,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
 
     def _run(self, text: str, parameters: Any, options: Mapping[str, Any]) -> Flow[None]:
         connection, statement = self._connection, parse(text)
-        session, client = connection.session, connection.session.client_state()
+        session, client = connection.session, state_of(connection.session)
         authorizer = connection._checks.ask if (yield from self._check(statement)) else None
         has_keys = bool(session.state.foreign_keys)
         if authorizer is None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from pyrqlite._cluster.dns_pinning import ClusterMovedError
 from pyrqlite._database.delivery.dry_run import DryRun, dry_run
@@ -53,9 +53,6 @@ from pyrqlite.errors import (
 )
 from pyrqlite.events import record_commit
 
-if TYPE_CHECKING:
-    from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
-
 T = TypeVar("T")
 _OF_STATEMENT = "_pyrqlite_statement"
 
@@ -76,11 +73,22 @@ class Status(enum.Enum):
 IDLE, ACTIVE, FAILED, COMMITTING, REFUSED, ENDED = Status
 
 
+class Participant(Protocol):
+    """A local database that commits after the cluster, and follows the savepoints of the transaction."""
+
+    def join(self, savepoints: int) -> None: ...
+    def keep_savepoints(self, count: int) -> None: ...
+    def rollback_to(self, count: int) -> None: ...
+    def prepare_commit(self) -> None: ...
+    def commit(self) -> None: ...
+    def rollback(self) -> None: ...
+
+
 class Transaction:
     """One transaction of a session. Only this class sets its fields."""
 
     # The connection's sandbox, once the transaction has used TEMP objects or attached files there.
-    joined: ConnectionSandbox | None = None
+    joined: Participant | None = None
 
     def __init__(
         self,
@@ -229,7 +237,7 @@ class Transaction:
             record_commit(self.conflicts)
         self._session.has_conflicted = self._session.has_failed_write = False
 
-    def _commit_both(self, commit: Commit, sandbox: ConnectionSandbox) -> Flow[None]:
+    def _commit_both(self, commit: Commit, sandbox: Participant) -> Flow[None]:
         """Commit the cluster's writes, and then the private ones. A crash between the two loses the latter."""
         try:
             sandbox.prepare_commit()
@@ -315,7 +323,7 @@ class Transaction:
 
     # Private tables
 
-    def join(self, sandbox: ConnectionSandbox) -> None:
+    def join(self, sandbox: Participant) -> None:
         """Have the next statement in the connection's sandbox belong to this transaction."""
         self.check_usable()
         self.joined, self.is_explicit = sandbox, True  # now it waits for a commit

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.python_functions import Function
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
@@ -31,7 +32,7 @@ class Client:
             options = {program.file: file, **options}
         self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
-            self.connection.session.client_state().define("py", 1, Function("scalar", py, False))
+            state_of(self.connection.session).define("py", 1, Function("scalar", py, False))
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks
