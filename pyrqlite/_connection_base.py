@@ -18,7 +18,13 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._database.delivery.exactly_once import IdempotentWrite
 from pyrqlite._database.state.database import Database
-from pyrqlite._database.state.session import ConnectionState, Outcome, call_options, pending_writes
+from pyrqlite._database.state.session import (
+    ConnectionState,
+    Outcome,
+    Replica,
+    call_options,
+    pending_writes,
+)
 from pyrqlite._database.state.transaction_mode import SQLITE3, Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import ClientObjects, EngineSession
@@ -27,7 +33,7 @@ from pyrqlite._fork_safety import fork_barrier, lock_owners, with_lock
 from pyrqlite._instrumentation import observed
 from pyrqlite._lease_renewal import start_keeper
 from pyrqlite._logging import LoggedCall, in_listener, is_in_handler
-from pyrqlite._replica.poller import start_poller
+from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite._watch import end_watches
@@ -85,6 +91,14 @@ if TYPE_CHECKING:
 _MOST_HELD_RECORDS = 1000
 
 
+def open_replica(options: Options, capabilities: Capabilities) -> Replica:
+    """Return the replica that these options ask for. Raises InterfaceError if its path has another file."""
+    with fork_barrier():
+        from pyrqlite._replica import FileReplica
+
+    return FileReplica.open(options, capabilities)
+
+
 def _open_client() -> ClientObjects:
     with fork_barrier():
         from pyrqlite._client_objects import Client
@@ -130,7 +144,7 @@ class BaseConnection(Generic[R]):
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
         self._session = self._new_session()
-        self._has_file = self._session.database.local is not None
+        self._has_file = self._session.database.replica is not None
         if self._has_file:
             self._session.see_writes(of_machine=True)
         with_lock(self, BaseConnection._leave_writes_to_parent)
@@ -147,7 +161,6 @@ class BaseConnection(Generic[R]):
             self._saved_mode,
             is_alive=lambda: (connection := reference()) is not None and connection._is_usable(),
             start_keeper=start_keeper,
-            start_poller=start_poller,
             open_client=_open_client,
         )
 

@@ -159,7 +159,7 @@ class _Poller:
 
         while watches := self._current():
             before, names = names, frozenset[str]().union(*(watch.names for watch in watches))
-            local = session.database.local
+            local = session.database.replica and session.database.replica.freshness
             if isinstance(local, ReplicaFreshness):
                 local = None  # it has no versions
             file = None if local is None else local.file

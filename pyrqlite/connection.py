@@ -10,11 +10,11 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import conflict_retry
-from pyrqlite._connection_base import BaseConnection
+from pyrqlite._connection_base import BaseConnection, open_replica
 from pyrqlite._database.delivery.retry_guard import Attempts
 from pyrqlite._database.reads.query import last_write
 from pyrqlite._database.state.database import Database, acquire, release
-from pyrqlite._database.state.session import CallOptions, Outcome, pending_writes
+from pyrqlite._database.state.session import CallOptions, Outcome, Replica, pending_writes
 from pyrqlite._engine.cluster_switch import release_own_locks
 from pyrqlite._engine.transaction_control import (
     abandon_block,
@@ -27,7 +27,6 @@ from pyrqlite._engine.transaction_control import (
 )
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._logging import calls, left_records, logger
-from pyrqlite._replica.fast_path import read_at_once
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
@@ -36,7 +35,6 @@ from pyrqlite._watch import WatchedQuery
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.events import listeners
-from pyrqlite.feed import Feed
 from pyrqlite.options import Options, check_policy, takes_options
 from pyrqlite.row import R, RowFactory
 
@@ -47,6 +45,7 @@ if TYPE_CHECKING:
 
     from pyrqlite._cursor_base import StatementOptions
     from pyrqlite.admin import Admin
+    from pyrqlite.feed import Feed
 
 __all__ = ["Connection", "connect", "run_transaction"]
 
@@ -80,7 +79,7 @@ class Connection(BaseConnection[R]):
         def cursor(self, *arguments: Any, **options: Any) -> Any: ...
 
     def _acquire(self) -> Database:
-        return acquire(self.options)
+        return acquire(self.options, open_replica=open_replica)
 
     def _set_isolation_level(self, name: str | None) -> None:
         if name is None and self._mode.is_legacy:
@@ -119,12 +118,13 @@ class Connection(BaseConnection[R]):
     ) -> Outcome | None:
         """Return the rows of a query from the local file; None if it needs `run`."""
         session = self._session
-        if session is None or type(operation) is not str or listeners:
+        replica: Replica | None = None if session is None else session.database.replica
+        if session is None or replica is None or type(operation) is not str or listeners:
             return None
         if session.is_shared():
-            return read_at_once(session, operation, parameters, options)
+            return replica.read_now(session, operation, parameters, options)
         with self._lock:
-            return read_at_once(session, operation, parameters, options)
+            return replica.read_now(session, operation, parameters, options)
 
     def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
@@ -191,6 +191,9 @@ class Connection(BaseConnection[R]):
         - ProgrammingError: `after` is no position, a table cannot be tracked, or none is tracked.
         - AccessDeniedError: the user lacks `query`, or lacks `execute` and triggers are missing.
         """
+        with fork_barrier():
+            from pyrqlite.feed import Feed
+
         return Feed(self, after, tables, follow)
 
     def commit(self) -> None:

@@ -50,7 +50,7 @@ def round_trips(work: Work) -> int:
 
     def note_poll(session: Session, *arguments: Any) -> Any:
         nonlocal polls
-        future = awaited.get(session.database.local)
+        future = awaited.get(session.database.replica.freshness)
         polls += future is not None and not future.done()
         return read_with_head(session, *arguments)
 

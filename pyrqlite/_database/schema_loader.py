@@ -8,7 +8,13 @@ from time import monotonic
 
 from pyrqlite._database.delivery.dry_run import dry_run
 from pyrqlite._database.delivery.request_builder import SqlRequest
-from pyrqlite._database.state.session import Session, send_query, send_repeatable, shared_if_alike
+from pyrqlite._database.state.session import (
+    Replica,
+    Session,
+    send_query,
+    send_repeatable,
+    shared_if_alike,
+)
 from pyrqlite._database.system_tables import tracked_tables, version_table
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
@@ -19,7 +25,6 @@ from pyrqlite._protocol.endpoints import (
     as_transaction,
 )
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
-from pyrqlite._replica.replica_reads import schema_if_cut_off
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
@@ -41,7 +46,8 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     cache = session.database.schema_cache
     if cache.is_fresh():
         return cache.schema
-    if (stored := (yield from schema_if_cut_off(session))) is not None:
+    replica: Replica | None = session.database.replica
+    if replica and (stored := (yield from replica.offline_schema(session))) is not None:
         return stored
     if (yield from _confirm(session)):
         return cache.schema

@@ -139,7 +139,7 @@ class EngineSession(Session):
                 self, mode.isolation, is_explicit=mode.rules.begins_at_first_write
             )
             self._transaction = transaction
-            if self.database.local is not None:
+            if self.database.replica is not None:
                 self.see_writes(of_machine=True)
         return transaction
 

@@ -18,7 +18,6 @@ import apsw
 
 import pyrqlite
 from pyrqlite._facade.database_paths import FileState, Route, routes
-from pyrqlite._replica.replica_reads import schema_if_cut_off
 from pyrqlite._sql.schema import PLACEHOLDER_ID, of_user
 from pyrqlite.errors import NotSupportedError, hides_locals
 
@@ -144,7 +143,8 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
     """Return whether a cluster has tables or views of a user."""
     from pyrqlite.admin._import.preflight import existing_tables
 
-    stored = connection.run(schema_if_cut_off(connection.session))
+    replica = connection.session.database.replica
+    stored = replica and connection.run(replica.offline_schema(connection.session))
     return bool((stored and of_user(stored.objects)) or existing_tables(connection))
 
 

@@ -22,7 +22,10 @@ def read_at_once(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Outcome | None:
     """Return what `execute` would; None if that has anything else to do, or to raise."""
-    local, transaction = session.database.local, session.transaction
+    local, transaction = (
+        session.database.replica and session.database.replica.freshness,
+        session.transaction,
+    )
     if (
         local is None
         or local.file is None

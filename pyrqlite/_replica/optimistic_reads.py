@@ -16,7 +16,9 @@ statement or the commit needs the log.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from pyrqlite._database.state.session import CallOptions, Outcome, Session, call_options
 from pyrqlite._plan.conflicts.read_write_sets import Access
@@ -41,6 +43,75 @@ _MOST_QUERIES, _STEPS_OF_QUERY, _BYTES_OF_QUERY = 200, 500, 4096
 _MOST_WAITING, _MOST_WAITING_BYTES = 20_000, 16 << 20
 
 
+_BYTES_OF_ROW = 100
+
+
+@dataclass(slots=True)
+class FileReads:
+    """The queries that the file has answered, their rows, and what it takes to run them again."""
+
+    reads: list[FileRead] = field(default_factory=list)
+    results: list[Rows] = field(default_factory=list)
+    cost: int = 0
+
+
+class TransactionReads:
+    """The `ReplicaReads` of a transaction."""
+
+    def __init__(self) -> None:
+        # All that the steps rest on, as long as the file has given that, and it is little.
+        self.file_reads: FileReads | None = FileReads()
+        # Reads that are no steps yet, each with its rows and its time; and their bytes.
+        self.waiting: list[tuple[FileRead, Rows, int]] = []
+        self._waiting_size = 0
+
+    def read(
+        self,
+        session: Session,
+        log: Log,
+        plan: ReadPlan,
+        query: Query,
+        access: Access,
+        options: CallOptions,
+        *,
+        needs_one_time: bool,
+    ) -> Flow[Outcome | None]:
+        ask = partial(
+            read_file, session, log, plan, query, access, options, needs_one_time=needs_one_time
+        )
+        outcome, local = ask(), session.database.replica.freshness
+        if outcome is None and local and (yield from refresh_local(session, local, query, options)):
+            return ask()
+        return outcome
+
+    def fetch(
+        self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
+    ) -> Flow[tuple[int, list[Result]] | None]:
+        local = session.database.replica.freshness
+        assert local is not None
+        return fetch_from_file(session, local, log, fetches, options)
+
+    def flush(self, session: Session, log: Log) -> None:
+        if self.waiting:
+            log_waiting(session, log)
+
+    def find_one_time(self, session: Session, log: Log) -> None:
+        find_one_time(session, log)
+
+    def stop_revalidating(self) -> None:
+        self.file_reads = None
+
+    def add_waiting(self, read: FileRead, rows: Rows, time: int) -> int:
+        """Keep a read, and return about how many bytes all that wait have."""
+        self.waiting.append((read, rows, time))
+        self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
+        return self._waiting_size
+
+    def forget_waiting(self) -> None:
+        """Record that the reads that have waited are steps now."""
+        self.waiting, self._waiting_size = [], 0
+
+
 def read_file(
     session: Session,
     log: Log,
@@ -52,7 +123,7 @@ def read_file(
     needs_one_time: bool,
 ) -> Outcome | None:
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
-    local = session.database.local
+    local = session.database.replica.freshness
     # The commit has to be able to run it again.
     if plan.is_volatile or (plan.calls.all and not options.freeze) or ANYTHING in access.read_set:
         return None
@@ -86,6 +157,7 @@ def read_waiting(
     session: Session, local: FileFreshness, log: Log, query: Query, options: CallOptions
 ) -> Outcome | None:
     """Do the same, but let its step wait for `log_waiting`. The log `has_only_reads`, of any times."""
+    own: Any = log.replica_reads
     planned = local_query(session, local, query)
     if planned is None or not planned.may_wait:
         return None
@@ -101,16 +173,18 @@ def read_waiting(
         if not used.base or (version != used.base.version and version not in cache.other_versions):
             return None
         used.add_version(version)
-    if log.add_waiting(read, rows, time) > _MOST_WAITING_BYTES:
+    log.mark_deferred_read()
+    if own.add_waiting(read, rows, time) > _MOST_WAITING_BYTES:
         log_waiting(session, log)
-    elif len(log.waiting) > _MOST_WAITING:
+    elif len(own.waiting) > _MOST_WAITING:
         _merge_waiting(log)
     return Outcome(planned.columns, rows, len(rows))
 
 
 def log_waiting(session: Session, log: Log) -> None:
     """Make steps of the reads that wait."""
-    for read, rows, time in log.waiting:
+    own: Any = log.replica_reads
+    for read, rows, time in own.waiting:
         plan = _plan_of(log, read[0])
         access = plan.access_for([read[1]])
         if access.keys is not None:  # nobody has asked for them
@@ -120,26 +194,33 @@ def log_waiting(session: Session, log: Log) -> None:
             log.add_seed(plan.seed, read[1], rows, step, step.size)
         _remember(log, [read], [rows], 0)
         session.database.clock.record(time)
-    log.forget_waiting()
+    own.forget_waiting()
 
 
 def find_one_time(session: Session, log: Log) -> None:
     """Try to show without the leader that a transaction which has only read has one time."""
-    if log.waiting:
-        time = log.waiting[0][2]
-        if time == log.waiting[-1][2] and log.read_set.holds_at(time):
+    own: Any = log.replica_reads
+    if own.waiting:
+        time = own.waiting[0][2]
+        if time == own.waiting[-1][2] and log.read_set.holds_at(time):
             return
         log_waiting(session, log)
-    local = session.database.local
-    if local is not None and log.file_reads is not None and not log.read_set.has_one_time:
+    local = session.database.replica.freshness
+    if local is not None and own.file_reads is not None and not log.read_set.has_one_time:
         ask_file(session, local, log, (), call_options(session.options), needs_one_time=True)
 
 
 def _merge_waiting(log: Log) -> None:
     """Keep only the tables of very many reads."""
-    queries = {query.text: query for (query, _), _, _ in log.waiting}
+    own: Any = log.replica_reads
+    queries = {query.text: query for (query, _), _, _ in own.waiting}
     accesses = [_plan_of(log, query).access.wide for query in queries.values()]
-    log.merge_waiting(frozenset[Region]().union(*(access.wide for access in accesses)))
+    log.merge_reads(
+        frozenset[Region]().union(*(access.wide for access in accesses)),
+        (own.waiting[0][2], own.waiting[-1][2]),
+    )
+    own.forget_waiting()
+    own.stop_revalidating()
 
 
 def _plan_of(log: Log, query: FileQuery) -> ReadPlan:
@@ -183,16 +264,17 @@ def ask_file(
 
     If it `needs_one_time`, the file answers only if all earlier steps hold at its time.
     """
+    own: Any = log.replica_reads
     answer = read_together(session, local, reads, options)
     if answer is None:
         return None
-    earlier = log.file_reads
+    earlier = own.file_reads
     if needs_one_time and not log.read_set.holds_at(answer.state.time):
         if earlier is None:
             return None
         answer = read_together(session, local, [*reads, *earlier.reads], options)
         if answer is None or encode(answer.results[len(reads) :]) != encode(earlier.results):
-            log.forget_file_reads()
+            own.stop_revalidating()
             return None
         log.read_set.move_to(answer.state.time)
         answer = FileAnswer(answer.state, answer.results[: len(reads)], 0)
@@ -204,13 +286,14 @@ def ask_file(
 
 def _remember(log: Log, reads: Sequence[FileRead], results: Sequence[Rows], steps: int) -> None:
     """Keep queries to run them again, unless that would take too long."""
-    if (earlier := log.file_reads) is not None:
+    own: Any = log.replica_reads
+    if (earlier := own.file_reads) is not None:
         earlier.reads += reads
         earlier.results += results
         size = sum(map(size_of, results))
         earlier.cost += len(reads) + steps // _STEPS_OF_QUERY + size // _BYTES_OF_QUERY
         if earlier.cost > _MOST_QUERIES:
-            log.forget_file_reads()
+            own.stop_revalidating()
 
 
 def fetch_from_file(

@@ -29,7 +29,7 @@ _FORK_SECONDS = 60.0
 
 def start_poller(session: Session) -> None:
     """Start the thread for the file of this session, unless it runs."""
-    local = session.database.local
+    local = session.database.replica.freshness
     if local is None or not local.claim_poller():
         return
     arguments = (session.database, local, session.options)

@@ -59,7 +59,7 @@ def wait_for_replica(
     if not replica.needs_refresh(time) and replica.asked_at >= session.polled_after:
         return False
     awaited = replica.ask(time, session.polled_after) if waits and replica.problem is None else None
-    session.start_poller(session)
+    session.database.replica.start_poller(session)
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
         # On a busy machine the follower starts late. Only its first look tells whether the file can stand in.
@@ -88,7 +88,7 @@ def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow
 
 
 def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDatabase | None]:
-    replica = session.database.local
+    replica = session.database.replica.freshness
     if not isinstance(replica, ReplicaFreshness) or (level or "").lower() != "none":
         return None
     yield from wait_for_replica(session, replica)
@@ -172,7 +172,7 @@ def refresh_local(
         return False
     # Meanwhile the reads of other threads go to the nodes. If the leader does not answer, all do so for a second.
     local.pause(_PAUSE_SECONDS)
-    session.start_poller(session)
+    session.database.replica.start_poller(session)
     yield from _ask_clock(session, local, 0)
     return True
 
@@ -187,7 +187,7 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
 
     At the level weak a new leader may answer before it has applied all writes.
     """
-    local, clock = session.database.local, session.database.clock
+    local, clock = session.database.replica.freshness, session.database.clock
     if local is not None and local.file is not None and options.level in (None, "weak"):
         state = local.file.state()
         if state is not None and local.is_same and state.database == local.database:

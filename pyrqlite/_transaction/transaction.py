@@ -109,7 +109,7 @@ class Transaction:
         self.error: Exception | None = None
         # How often its commit has met something newer.
         self.conflicts = 0
-        self.log = Log(isolation, has_file=session.database.local is not None)
+        self.log = Log(isolation, (replica := session.database.replica) and replica.begin())
         # What gives results without the server, from the first write on.
         self.workspace: Workspace | None = None
         self.lock = Lock(session)
@@ -299,7 +299,8 @@ class Transaction:
     def begin_again(self) -> None:
         """Forget the first statement, of which the program has not been told. Locks and savepoints stay."""
         self._close_workspace()
-        self.log = self.log.without_statements()
+        replica = self._session.database.replica
+        self.log = self.log.without_statements(replica and replica.begin())
         self.schema = self._earlier_schema = None
 
     def abort(self, error: Exception) -> Flow[None]:
@@ -442,6 +443,7 @@ class Transaction:
         session = self._session
         return (
             self.takes_statements
+            and self.log.replica_reads is not None
             and self.log.has_only_reads
             and not (self.is_explicit or self.migration or session.contended_names)
             and self.accepts_file()

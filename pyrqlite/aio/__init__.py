@@ -8,9 +8,14 @@ What talks to the server is awaited; fetching is not, since a result arrives com
 row factories are those of `pyrqlite`.
 """
 
+from typing import TYPE_CHECKING
+
+from pyrqlite._fork_safety import fork_barrier as _fork_barrier
 from pyrqlite.aio.connection import AsyncConnection, connect, run_transaction
 from pyrqlite.aio.cursor import AsyncCursor, AsyncStream
-from pyrqlite.aio.feed import AsyncFeed
+
+if TYPE_CHECKING:
+    from pyrqlite.aio.feed import AsyncFeed
 
 __all__ = [
     "AsyncConnection",
@@ -20,3 +25,13 @@ __all__ = [
     "connect",
     "run_transaction",
 ]
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        if name != "AsyncFeed":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        with _fork_barrier():
+            from pyrqlite.aio.feed import AsyncFeed
+
+        return AsyncFeed

@@ -9,11 +9,11 @@ from logging import INFO
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from pyrqlite._cluster.retry_policies import Retries
-from pyrqlite._connection_base import BaseConnection
+from pyrqlite._connection_base import BaseConnection, open_replica
 from pyrqlite._database.delivery.retry_guard import Attempts
 from pyrqlite._database.reads.query import last_write
 from pyrqlite._database.state.database import Database, acquire, check_same_server, release
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, Outcome, Replica
 from pyrqlite._engine.cluster_switch import release_own_locks
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.transaction_control import (
@@ -27,7 +27,6 @@ from pyrqlite._engine.transaction_control import (
 )
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._logging import calls, left_records, logger
-from pyrqlite._replica.fast_path import read_at_once
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.sans_io import Flow
@@ -35,7 +34,6 @@ from pyrqlite._watch import WatchedQuery
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor
-from pyrqlite.aio.feed import AsyncFeed
 from pyrqlite.connection import policy_of
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.events import listeners
@@ -49,6 +47,7 @@ if TYPE_CHECKING:
 
     from pyrqlite._cursor_base import StatementOptions
     from pyrqlite.aio.admin import AsyncAdmin
+    from pyrqlite.aio.feed import AsyncFeed
 
 __all__ = ["AsyncConnection", "connect", "run_transaction"]
 
@@ -95,7 +94,7 @@ class AsyncConnection(BaseConnection[R]):
         super().__init__(options)
 
     def _acquire(self) -> Database:
-        database = acquire(self.options, for_loop=True)
+        database = acquire(self.options, open_replica=open_replica, for_loop=True)
         try:
             self._transport = _transports.acquire(self.options, database.cluster)
         except BaseException:
@@ -157,12 +156,13 @@ class AsyncConnection(BaseConnection[R]):
     ) -> Outcome | None:
         """Return the rows of a query from the local file; None if it needs `run`."""
         session = self._session
-        if session is None or type(operation) is not str or listeners:
+        replica: Replica | None = None if session is None else session.database.replica
+        if session is None or replica is None or type(operation) is not str or listeners:
             return None
         # `run` knows what to do about another task, and about another loop.
         if self._running or self.loop is not asyncio.get_running_loop():
             return None
-        return read_at_once(session, operation, parameters, options)
+        return replica.read_now(session, operation, parameters, options)
 
     async def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
@@ -217,6 +217,9 @@ class AsyncConnection(BaseConnection[R]):
 
         The arguments and errors are those of `Connection.changes`.
         """
+        with fork_barrier():
+            from pyrqlite.aio.feed import AsyncFeed
+
         return AsyncFeed(self, self._run_in_loop, after, tables, follow)
 
     async def commit(self) -> None:

@@ -95,7 +95,7 @@ def test_the_leader_is_asked_for_its_clock_from_time_to_time(
     query(connection, BY_KEY, 1)
     sent = counting(connection)
     monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e-9)
-    connection.session.database.local._valid_until = 0  # type: ignore[union-attr]
+    connection.session.database.replica.freshness._valid_until = 0  # type: ignore[union-attr]
     query(connection, BY_KEY, 1)
     assert "/db/query" in sent.paths
 
@@ -107,7 +107,7 @@ def test_a_thread_asks_for_the_clock_while_the_file_is_in_use(
     connection = connect(local=path, connect_timeout=78)  # it shares no older thread
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
-    local = connection.session.database.local
+    local = connection.session.database.replica.freshness
     assert local is not None
     local._valid_until = 0
     wait_until(local.knows_clock, what="the thread has asked")
@@ -195,7 +195,7 @@ def test_after_the_file_is_lost(connect: Connect, path: str) -> None:
     query(connection, BY_KEY, 1)
     sent = counting(connection)
     query(connection, AT_NODE)
-    file = connection.session.database.local.file  # type: ignore[union-attr]
+    file = connection.session.database.replica.freshness.file  # type: ignore[union-attr]
     assert file is not None
     file.close()
     query(connection, AT_NODE)

@@ -49,7 +49,7 @@ def late(connect: Connect, copy: apsw.Connection, tmp_path: Path) -> Connection:
 
 
 def reopen(connection: Connection) -> None:
-    connection.session.database.local.file.close()  # type: ignore[union-attr]
+    connection.session.database.replica.freshness.file.close()  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("kind", ["plain", "queued", "script", "many", "commit", "other options"])
@@ -157,9 +157,9 @@ def test_a_poll_waits_for_the_file(late: Connection, connect: Connect) -> None:
         meanwhile.append(query(late, READ))
 
     session, meanwhile = late.session, list[object]()
-    assert session.database.local is not None
+    assert session.database.replica.freshness is not None
     connect().execute(WRITE)
-    run(poll(session, session.database.local), session.cluster.transport.send, sleep)
+    run(poll(session, session.database.replica.freshness), session.cluster.transport.send, sleep)
     assert meanwhile == [[("file",)]] * 10
     assert query(late, READ) == [("new",)]
 

@@ -170,7 +170,7 @@ def test_very_many_reads_are_not_kept(
     for number in range(10):
         query(local, BY_KEY, number)
     assert local.session.transaction is not None
-    assert len(local.session.transaction.log.waiting) <= 3
+    assert len(local.session.transaction.log.replica_reads.waiting) <= 3
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     local.execute("UPDATE line SET n = 1 WHERE id = 1")
     with pytest.raises(SerializationError):

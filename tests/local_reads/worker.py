@@ -62,7 +62,7 @@ def work(urls: str, path: str, number: int, seconds: float, option: str) -> Coun
             latest = max(shared, latest)
             if time.monotonic() > end:
                 break
-    local = autocommit.session.database.local
+    local = autocommit.session.database.replica.freshness
     assert local is not None
     assert local.file is not None
     seen["generation"] = local.file.generation

@@ -43,7 +43,7 @@ SABOTAGES = {
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"),
     ),
     "reads that wait become steps": Sabotage(
-        "_transaction.statements.dispatch.log_waiting",
+        "_replica.optimistic_reads.TransactionReads.flush",
         returns(None),
         on_file(
             "serializable",

@@ -73,7 +73,7 @@ class Site:
 
 def replica_of(connection: Connection) -> ReplicaFreshness:
     """Return the state of a connection's replica."""
-    found = connection.session.database.local
+    found = connection.session.database.replica.freshness
     assert isinstance(found, ReplicaFreshness)
     return found
 

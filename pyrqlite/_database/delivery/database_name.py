@@ -14,7 +14,6 @@ from pyrqlite._database.state.session import Session, send_query, send_statement
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._replica.replica_reads import schema_if_cut_off
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._transport.sans_io import Flow, RequestKind
@@ -69,7 +68,10 @@ def needs_check(session: Session) -> bool:
 def check(session: Session) -> Flow[None]:
     """Raise ProgrammingError if the database has another name, so that a program does not read the wrong data."""
     name, timeout = session.options.name, session.options.timeout
-    if (yield from schema_if_cut_off(session)) is not None:
+    if (
+        session.database.replica
+        and (yield from session.database.replica.offline_schema(session)) is not None
+    ):
         # The replica answers, and each write asserts the name.
         session.database.checked_names[name] = monotonic() + _CUT_OFF_SECONDS
         return

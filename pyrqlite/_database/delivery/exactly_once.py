@@ -291,7 +291,7 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
             raise _MissingTableError(error)
         if error is not None:
             raise _NodeFailedError(error)
-    if session.database.local is not None:  # then the last statement is versions.is_latest
+    if session.database.replica is not None:  # then the last statement is versions.is_latest
         time = int(request.notes[-1][1])
         session.database.record_write(time if results[-1].rows_affected else None)
     return Answer(results[start:stop])
@@ -310,9 +310,9 @@ def checked_notes(
     notes = [version_table.note(writes, assertion, now, inserted)]
     if SCHEMA in writes and database.has_table(ROW_KEYS):
         notes.append(FORGET_ROW_KEYS)
-    if database.local is not None:
+    if database.replica is not None:
         notes.append(version_table.is_latest(now))
-        database.local.expect(writes)
+        database.replica.expect(writes)
     return notes
 
 

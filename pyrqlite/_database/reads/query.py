@@ -13,6 +13,7 @@ from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.session import (
     CallOptions,
     Outcome,
+    Replica,
     Session,
     send_query,
     send_statements,
@@ -25,12 +26,6 @@ from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import as_transaction
 from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, dumps, item, loads
 from pyrqlite._protocol.spool import SpooledItem
-from pyrqlite._replica.replica_reads import (
-    options_after,
-    read_local,
-    refresh_local,
-    result_if_cut_off,
-)
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
@@ -86,7 +81,7 @@ def read(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
 ) -> Flow[Outcome]:
     """Return the rows of a SELECT or VALUES, exact."""
-    if options.at_least is None and session.database.local is None:
+    if options.at_least is None and session.database.replica is None:
         return _read_at_node(session, query, options, snapshot)
     return _read_recent(session, query, options, snapshot)
 
@@ -95,15 +90,13 @@ def _read_recent(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[Outcome]:
     """Read from the local file or from a node, if that has the writes that the read must see."""
-    local = session.database.local
-    if local is not None:
+    replica: Replica | None = session.database.replica
+    if replica is not None:
         if options.allows_local and snapshot is None:
-            found = read_local(session, local, query, options)
-            if found is None and (yield from refresh_local(session, local, query, options)):
-                found = read_local(session, local, query, options)
+            found = yield from replica.read(session, query, options)
             if found is not None:
                 return found
-        options = options_after(session, options)
+        options = replica.options_for_node(session, options)
     return (yield from _read_not_older(session, query, options, snapshot, _read_at_node))
 
 
@@ -115,8 +108,10 @@ def _read_not_older(
     reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
 ) -> Flow[Outcome]:
     """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
-    if session.database.local is not None and (snapshot is None or not snapshot.items):
-        stored = yield from result_if_cut_off(session, query.statement.text, options)
+    if session.database.replica is not None and (snapshot is None or not snapshot.items):
+        stored = yield from session.database.replica.offline_result(
+            session, query.statement.text, options
+        )
         if stored is not None:
             return decode(stored)
     if options.at_least is None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import atexit
-import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -21,8 +20,6 @@ from pyrqlite._database.system_tables.tracked_tables import TrackedNames
 from pyrqlite._database.system_tables.version_table import Clock
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite._replica.freshness import FileFreshness, ReplicaFreshness
-from pyrqlite._replica.path_check import check_path
 from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
 
@@ -121,7 +118,8 @@ class Database:
         # The writes that are under way, or wait for a group.
         self.writes: set[object] = set()
         with_lock(self, Database._forget_requests)
-        self._replica_path: str | None = None
+        # A `Replica`. Its methods take a session, which this module does not know.
+        self.replica: Any = None
         self._know_nothing()
 
     def _forget_requests(self) -> None:
@@ -137,9 +135,6 @@ class Database:
         self.clock = Clock()
         self.capabilities = Capabilities()
         self.listing: SingleFlight[None] = SingleFlight(_LISTING_SECONDS)
-        self.local = None if options.local is None else FileFreshness(options.local)
-        if self._replica_path is not None:
-            self.local = ReplicaFreshness(self._replica_path, self.capabilities)
         self.own_writes = None if options.is_embedded else OwnWrites()
         self.row_keys = KeyRanges()
         # The driver's tables that this process has made. The cached schema may be older.
@@ -149,25 +144,20 @@ class Database:
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
 
-    def use_replica(self, path: str | os.PathLike[str]) -> None:
-        """Read from a replica at this path. Raises InterfaceError if that has another file.
+    def use_replica(self, replica: Any) -> None:
+        """Read from this replica, unless another thread was first.
 
         All connections to a server in this process share its database, also those that came without the option.
         """
-        if self._replica_path is None:
-            real_path = os.path.realpath(path)
-            check_path(real_path)
-            with self._lock:
-                if self._replica_path is None:
-                    self.local = ReplicaFreshness(real_path, self.capabilities)
-                    self._replica_path = real_path
+        with self._lock:
+            self.replica = self.replica or replica
 
     def _forget(self) -> None:
         """Forget all that was true of the last cluster: the name leads to another one."""
-        local = self.local
         self._know_nothing()
-        if local is not None:
-            local.close()
+        if (old := self.replica) is not None:
+            self.replica = old.reopened(self.capabilities)
+            old.close()
 
     def expire_schema(self) -> None:
         """Load the schema again before its next use, and drop reserved keys: tables may have changed."""
@@ -183,31 +173,36 @@ class Database:
         """Record the time of an own write, which later reads have to see; None if it is not known."""
         if time is None and self.own_writes is not None:
             self.own_writes.record_unknown_write()
-        if self.local is None:
+        if self.replica is None:
             return
         self.clock.record(time or 0)
-        self.local.record_write(knows_time=time is not None)
+        self.replica.record_write(knows_time=time is not None)
 
     def close(self) -> None:
         """Close the open sockets, or the file."""
         self.locks.closed.set()
-        if self.local is not None:
-            self.local.close()
+        if self.replica is not None:
+            self.replica.close()
         self.cluster.close()
 
 
 _databases: Shared[Database] = Shared(Database.close)
 
 
-def acquire(options: Options, *, for_loop: bool = False) -> Database:
+def acquire(
+    options: Options,
+    *,
+    for_loop: bool = False,
+    open_replica: Callable[[Options, Capabilities], Any] | None = None,
+) -> Database:
     """Return the database of these options. Connections with equal options share it.
 
     An event loop brings its own transport, except for the embedded server.
     """
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
-        if options.replica is not None:
-            database.use_replica(options.replica)
+        if open_replica and database.replica is None and (options.replica or options.local):
+            database.use_replica(open_replica(options, database.capabilities))
         database.cluster.credentials.load()
         if not for_loop or options.is_embedded:
             check_same_server(options, database, database.cluster.open_transport())

@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from time import monotonic, perf_counter
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
@@ -21,7 +21,8 @@ from pyrqlite._database.state.transaction_mode import PEP_249, Conventions, Mode
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
 from pyrqlite._logging import logger
-from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
+from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
     NO_PRAGMAS,
@@ -32,8 +33,10 @@ from pyrqlite._protocol.endpoints import (
     query_endpoint,
 )
 from pyrqlite._protocol.error_mapping import is_sqlite_error
-from pyrqlite._protocol.messages import Answer, Item, dumps, first_error, parse_answer
+from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error, parse_answer
 from pyrqlite._protocol.spool import Spool, SpooledItem
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Query
 from pyrqlite._transport.sans_io import (
     Flow,
     Parameters,
@@ -170,6 +173,28 @@ class PendingWrite(NamedTuple):
 pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
 
 
+class Replica(Protocol):
+    """A copy of the database on this machine. A read that returns None goes to a node."""
+
+    def read(
+        self, session: Session, query: Query, options: CallOptions
+    ) -> Flow[Outcome | None]: ...
+    def read_now(
+        self, session: Any, sql: str, parameters: Any, options: CallOptions
+    ) -> Outcome | None: ...
+    def options_for_node(self, session: Session, options: CallOptions) -> CallOptions: ...
+    def offline_schema(self, session: Session) -> Flow[Schema | None]: ...
+    def offline_result(
+        self, session: Session, text: str, options: CallOptions
+    ) -> Flow[Result | None]: ...
+    def begin(self) -> Any: ...
+    def may_lack_writes(self, *, of_machine: bool) -> bool: ...
+    def expect(self, writes: frozenset[Region]) -> None: ...
+    def record_write(self, *, knows_time: bool) -> None: ...
+    def reopened(self, capabilities: Capabilities) -> Replica: ...
+    def close(self) -> None: ...
+
+
 @dataclass(slots=True)
 class Session:
     """What a connection works with: the shared database, its options, and its own state."""
@@ -183,8 +208,6 @@ class Session:
     is_alive: Callable[[], bool] = lambda: True
     # Makes sure that the locks of this process are kept between calls: see `_lease_renewal.py`.
     start_keeper: Callable[[Session], None] = lambda _: None
-    # The same for the freshness of a local file: see `_replica/poller.py`.
-    start_poller: Callable[[Session], None] = lambda _: None
     conventions: Conventions = PEP_249
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
     has_text_factory: bool = False
@@ -210,8 +233,8 @@ class Session:
 
         It is for the start of a unit of work. Before each read it would leave nothing of the gain.
         """
-        local = self.database.local
-        if local is not None and local.may_lack_writes(of_machine=of_machine):
+        replica: Replica | None = self.database.replica
+        if replica is not None and replica.may_lack_writes(of_machine=of_machine):
             self.polled_after = monotonic()
 
     @property

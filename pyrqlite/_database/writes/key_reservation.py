@@ -67,7 +67,7 @@ def reserve_keys(
     if first is not None:
         return first
     avoids_leader = (
-        session.database.local is not None or not call_options(session.options).read_kind.led
+        session.database.replica is not None or not call_options(session.options).read_kind.led
     )
     size = ranges.size(name, count, is_far=avoids_leader and not session.mode.rules.gapless_keys)
     reserve = partial(_reserve, session, table, size, after, piggyback)

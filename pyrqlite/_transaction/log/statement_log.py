@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import NamedTuple
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
+from typing import NamedTuple, Protocol
 
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.binding.used_tables import is_catalog
 from pyrqlite._plan.conflicts.predicate import Row
@@ -13,27 +13,27 @@ from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS, ONLY_SCHEMA, Acc
 from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.keys.key_injection import SEQUENCES
 from pyrqlite._plan.keys.max_key_changes import NO_CHANGES
-from pyrqlite._plan.plan import Plan
+from pyrqlite._plan.plan import Plan, ReadPlan
 from pyrqlite._plan.provisional_values import ColumnName, provisional_columns
 from pyrqlite._plan.sandboxing.sandbox_plan import Seed
 from pyrqlite._protocol.endpoints import NO_PRAGMAS
-from pyrqlite._protocol.messages import Item, Rows
-from pyrqlite._replica.file_reader import FileRead
+from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.deferred_copies import DeferredCopies
-from pyrqlite._transaction.log.digest import size_of
 from pyrqlite._transaction.log.known_keys import GivenKeys, OwnKeys
 from pyrqlite._transaction.log.read_set import ASSUMED, SHOWN, ReadSet
 from pyrqlite._transaction.log.row_cache import Seeds
 from pyrqlite._transaction.log.schema_snapshot import UsedSchema
 from pyrqlite._transaction.log.steps import NODE_ERRORS, SavepointStep, Step, Write
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingError
 
 # A connection that only reads may never commit. After so many statements only their regions are kept.
 _MOST_READ_ONLY_STEPS = 20_000
 # A larger result is replaced by its digest at once, unless it is in a file.
 _MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
-_SMALL_ROW, _BYTES_OF_ROW = 256, 100  # bytes
+_SMALL_ROW = 256  # bytes
 _NO_REGIONS = frozenset[Region]()
 _SERIALIZABLE = Isolation.SERIALIZABLE
 
@@ -51,13 +51,26 @@ class _Savepoint(NamedTuple):
     provisional: frozenset[ColumnName]
 
 
-@dataclass(slots=True)
-class FileReads:
-    """The queries that a local file has answered, their rows, and what it takes to run them again."""
+class ReplicaReads(Protocol):
+    """What a replica has answered in one transaction. A read that returns None goes to a node."""
 
-    reads: list[FileRead] = field(default_factory=list)
-    results: list[Rows] = field(default_factory=list)
-    cost: int = 0
+    def read(
+        self,
+        session: Session,
+        log: Log,
+        plan: ReadPlan,
+        query: Query,
+        access: Access,
+        options: CallOptions,
+        *,
+        needs_one_time: bool,
+    ) -> Flow[Outcome | None]: ...
+    def fetch(
+        self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
+    ) -> Flow[tuple[int, list[Result]] | None]: ...
+    def flush(self, session: Session, log: Log) -> None: ...
+    def find_one_time(self, session: Session, log: Log) -> None: ...
+    def stop_revalidating(self) -> None: ...
 
 
 class Log:
@@ -67,7 +80,7 @@ class Log:
     was told. The other fields let the commit show that without running them.
     """
 
-    def __init__(self, isolation: Isolation, *, has_file: bool = False) -> None:
+    def __init__(self, isolation: Isolation, replica_reads: ReplicaReads | None = None) -> None:
         self.isolation, self.is_serializable = isolation, isolation is _SERIALIZABLE
         # There is something to apply or to validate.
         self.has_used_data = False
@@ -87,11 +100,7 @@ class Log:
         self.is_ordinary = True
         # A node or a file that may lack a write has answered a read.
         self.has_read_follower = False
-        # All that the steps rest on, as long as a local file has given that, and it is little.
-        self.file_reads = FileReads() if has_file else None
-        # Reads of a local file that are no steps yet, each with its rows and its time; and their bytes.
-        self.waiting: list[tuple[FileRead, Rows, int]] = []
-        self._waiting_size = 0
+        self.replica_reads = replica_reads
         # One of `writes` is neither DDL nor a write of rows.
         self.has_pragma = False
         # They hold for all writes. With foreign keys off, `checks_keys` has the commit check those.
@@ -127,9 +136,9 @@ class Log:
         """Whether it has never had a write or a sandbox, and has no savepoint."""
         return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
-    def without_statements(self) -> Log:
+    def without_statements(self, replica_reads: ReplicaReads | None) -> Log:
         """Return a log with only the savepoints and settings of this one."""
-        log = Log(self.isolation, has_file=self.file_reads is not None)
+        log = Log(self.isolation, replica_reads)
         if self.checks_keys:
             log.check_keys_at_commit()
         for savepoint in self.savepoints:
@@ -148,10 +157,6 @@ class Log:
         """Record that another node than the leader may have answered a read."""
         self.has_read_follower = True
 
-    def forget_file_reads(self) -> None:
-        """Record that a local file cannot show any more that all steps still hold."""
-        self.file_reads = None
-
     def keep_all(self) -> None:
         """Never drop a step: the sandbox follows them."""
         self._keeps_all = True
@@ -167,24 +172,15 @@ class Log:
         if len(self.steps) > _MOST_READ_ONLY_STEPS:
             self._compact()
 
-    def add_waiting(self, read: FileRead, rows: Rows, time: int) -> int:
-        """Keep a read of a local file, and return about how many bytes all that wait have."""
-        self.waiting.append((read, rows, time))
+    def mark_deferred_read(self) -> None:
+        """Record that a replica has shown rows, and will add their step later."""
         self._has_results = self.has_used_data = self.has_read_follower = True
-        self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
-        return self._waiting_size
 
-    def forget_waiting(self) -> None:
-        """Record that the reads that have waited are steps now."""
-        self.waiting, self._waiting_size = [], 0
-
-    def merge_waiting(self, regions: frozenset[Region]) -> None:
-        """Replace the reads that wait by these regions, and all steps by theirs."""
-        for _, _, time in (self.waiting[0], self.waiting[-1]):
+    def merge_reads(self, regions: frozenset[Region], times: Iterable[int]) -> None:
+        """Add reads of these regions at these times, and replace all steps by their regions."""
+        for time in times:
             self.read_set.add(Step("", NO_ACCESS, time=time), regions, SHOWN)
         self._merge()
-        self.forget_waiting()
-        self.forget_file_reads()
 
     def add_error(self, step: Step, error: DatabaseError) -> None:
         """Append a statement that has failed on the server. The cause is the schema, or any row."""

@@ -14,7 +14,8 @@ from pyrqlite._transport.sans_io import Flow
 
 def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool = True) -> int:
     """Take the result of `versions.CLOCK`, and return its time."""
-    log.forget_file_reads()  # the next step rests on a node
+    if log.replica_reads is not None:
+        log.replica_reads.stop_revalidating()  # the next step rests on a node
     if clock.error is not None:  # there is no version table yet
         return 0
     [[time, version]] = clock.values

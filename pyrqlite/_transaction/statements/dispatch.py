@@ -11,7 +11,6 @@ from pyrqlite._plan.binding.statement_shape import ignores_schema
 from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan, plan
 from pyrqlite._plan.provisional_values import check_use
 from pyrqlite._protocol.endpoints import RECURSIVE_TRIGGERS
-from pyrqlite._replica.optimistic_reads import log_waiting
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
@@ -54,8 +53,8 @@ def execute_in(
         _refuse_queue(options)
     earlier_writes, cache = len(transaction.log.writes), session.database.schema_cache
     try:
-        if transaction.log.waiting:
-            log_waiting(session, transaction.log)
+        if (replica_reads := transaction.log.replica_reads) is not None:
+            replica_reads.flush(session, transaction.log)
         if session.mode.rules.writers_lock or session.contended_names:
             yield from _lock_first(session, transaction, statement)
         for may_repeat in _MAY_REPEAT:

@@ -38,8 +38,6 @@ from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.sandboxing.sandbox_plan import Seed
 from pyrqlite._protocol.messages import Item, Result, item
-from pyrqlite._replica.optimistic_reads import read_file
-from pyrqlite._replica.replica_reads import refresh_local
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import Objects, Schema, of_user
@@ -47,7 +45,7 @@ from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in
 from pyrqlite._sql.statement import Query, Statement
 from pyrqlite._transaction.log.digest import Told, size_of
 from pyrqlite._transaction.log.read_set import VersionProbe
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import Log, ReplicaReads
 from pyrqlite._transaction.log.steps import Step, repeated_rows
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.statements.speculative_execution import read_locally
@@ -150,13 +148,9 @@ class _Read:
                 frozenset(filterfalse(is_unspecified_rows, read_set))
             )
         if not self._log.has_changed(read_set):
-            local, outcome = self._session.database.local, None
-            if local is not None and options.allows_local and transaction.accepts_file():
-                outcome = self._ask_file(query := self._query, options)
-                if outcome is None and (
-                    yield from refresh_local(self._session, local, query, options)
-                ):
-                    outcome = self._ask_file(query, options)
+            replica, outcome = self._log.replica_reads, None
+            if replica is not None and options.allows_local and transaction.accepts_file():
+                outcome = yield from self._ask_replica(replica, options)
             outcome = outcome or (yield from self._ask_server(options))
             if outcome is not None:
                 return outcome
@@ -170,14 +164,14 @@ class _Read:
             transaction.dry_runs.set_cause(prepared.original.text, reason, self._access)
         return (yield from self._in_dry_run(options))
 
-    def _ask_file(self, query: Query, options: CallOptions) -> Outcome | None:
+    def _ask_replica(self, replica: ReplicaReads, options: CallOptions) -> Flow[Outcome | None]:
         plan, needs_one_time = self._prepared.completed, self._transaction.needs_one_time()
         assert type(plan) is ReadPlan
-        return read_file(
+        return replica.read(
             self._session,
             self._log,
             plan,
-            query,
+            self._query,
             self._access,
             options,
             needs_one_time=needs_one_time,
@@ -260,7 +254,7 @@ class _Read:
         database, plan = session.database, self._prepared.completed
         assert type(plan) is ReadPlan
         # Only with a version table does the clock tell the version of the schema.
-        is_at_leader = options.read_kind.led and not (database.local or options.at_least)
+        is_at_leader = options.read_kind.led and not (database.replica or options.at_least)
         if not (seed and seed.shown and cover and row and is_at_leader and database.clock.latest):
             return None
         width, columns = database.width(hash(self._prepared.statement.text)), plan.columns
@@ -353,7 +347,7 @@ def _before_stored(
 ) -> tuple[CallOptions, VersionProbe | None]:
     """Prepare a query without the writes of the transaction. Return its options, and the probe in its snapshot."""
     if session.has_conflicted:
-        is_local = options.allows_local and session.database.local is not None
+        is_local = options.allows_local and session.database.replica is not None
         if is_local or options.read_kind is not _AT_LEADER:
             # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
             level = "weak" if transaction.log.has_used_data else "strong"

@@ -28,7 +28,6 @@ from pyrqlite._protocol.endpoints import (
 )
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
-from pyrqlite._replica.optimistic_reads import find_one_time
 from pyrqlite._transaction.log.read_set import SHOWN
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.steps import Step, Write
@@ -71,8 +70,8 @@ class Commit:
         if self._workspace is not None and log.has_read_follower:
             self._workspace.covers.leave_follower()  # no last look would follow a further fetch
         if not log.writes:
-            if log.has_read_follower:
-                find_one_time(self._session, log)
+            if log.has_read_follower and log.replica_reads is not None:
+                log.replica_reads.find_one_time(self._session, log)
             if self._has_doubts or not log.read_set.has_one_time:
                 yield from self._validate()
             yield from self._lock.release()

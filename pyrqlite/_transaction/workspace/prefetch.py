@@ -14,7 +14,6 @@ from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._protocol.spool import ScratchFile
-from pyrqlite._replica.optimistic_reads import fetch_from_file
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.log.digest import encode, size_of
@@ -224,8 +223,8 @@ class FetchedCovers:
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
-        if database.local is not None and options is not None and options.allows_local:
-            answer = yield from fetch_from_file(session, database.local, log, fetches, options)
+        if log.replica_reads is not None and options is not None and options.allows_local:
+            answer = yield from log.replica_reads.fetch(session, log, fetches, options)
         if answer is not None:
             time, found = answer[0], (yield from unpack_covers(groups, answer[1]))
         else:
