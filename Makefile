@@ -37,4 +37,4 @@ programs: .venv-tox/installed
 	touch $@
 
 clean:
-	rm -rf .venv-tox .tox .cache .*_cache .hypothesis build dist benchmarks/.cache tests/sqlalchemy_suite/.cache
+	rm -rf .venv-tox .tox .cache .*_cache .hypothesis build dist benchmarks/.cache tests/conformance/sqlalchemy_suite/.cache

@@ -13,7 +13,7 @@ import pyrqlite
 from pyrqlite.contrib.harlequin import RqliteAdapter
 from pyrqlite.local_cluster import LocalCluster
 
-PICTURE = Path(__file__).with_name("contrib.harlequin.svg")
+PICTURE = Path(__file__).with_name("harlequin.svg")
 TABLES = """
 CREATE TABLE star (id INTEGER PRIMARY KEY, name TEXT, magnitude REAL);
 CREATE TABLE planet (id INTEGER PRIMARY KEY, star_id INTEGER REFERENCES star, name TEXT);

@@ -54,9 +54,9 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {rqlite: v8.31.3, tests: tests/integration/test_exact_values.py}
-          - {rqlite: v8.43.4, tests: tests/integration tests/dbapi20}
-          - {rqlite: v9.4.5, tests: tests/integration tests/dbapi20}
+          - {rqlite: v8.31.3, tests: tests/values/test_exact_values.py}
+          - {rqlite: v8.43.4, tests: tests/connecting tests/admin tests/events tests/version_2 tests/conformance/dbapi20}
+          - {rqlite: v9.4.5, tests: tests/connecting tests/admin tests/events tests/version_2 tests/conformance/dbapi20}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5

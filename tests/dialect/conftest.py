@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import pytest
 from sqlalchemy import Engine, create_engine
 
-from tests.sqlalchemy_suite.server import dialect_url
+from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.servers import RunningServer
 
 

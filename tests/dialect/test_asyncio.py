@@ -22,7 +22,7 @@ from sqlalchemy.schema import ForeignKey
 import pyrqlite
 from pyrqlite import aio
 from sqlalchemy_rqlite.aio import run_transaction
-from tests.sqlalchemy_suite.server import dialect_url
+from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.servers import RunningServer
 
 Use = Callable[[AsyncEngine], Coroutine[Any, Any, None]]

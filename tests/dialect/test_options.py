@@ -11,10 +11,10 @@ from sqlalchemy.exc import DBAPIError, InvalidRequestError, OperationalError
 from sqlalchemy.orm import Session
 
 import pyrqlite
+from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.dialect.conftest import MakeEngine
 from tests.dialect.counting import requests
 from tests.dialect.models import Author, Base
-from tests.sqlalchemy_suite.server import dialect_url
 from tests.support.servers import ClusterFactory, NodeFactory
 
 

@@ -16,7 +16,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 import pyrqlite
 from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
-from tests.counts.meter import measure
+from tests.costs.meter import measure
 from tests.dialect.conftest import MakeEngine
 from tests.support.servers import RunningServer
 from tests.support.worlds import World, give_transports_back, replace_transport

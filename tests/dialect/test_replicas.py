@@ -9,7 +9,7 @@ from sqlalchemy import BigInteger, create_engine, func, insert, update
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
-from tests.sqlalchemy_suite.server import dialect_url
+from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.rqlited import RqlitedCluster, wait_until
 from tests.support.servers import fresh
 

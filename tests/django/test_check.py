@@ -8,8 +8,8 @@ from typing import Any
 from django.core import checks
 from django.core.management import call_command
 
+from tests.admin.check.staged import post
 from tests.django.conftest import use
-from tests.integration.check.staged import post
 from tests.support.rqlited import free_port
 
 

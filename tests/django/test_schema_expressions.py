@@ -16,7 +16,7 @@ from django.db.models import Count, F, Q, Value, Window
 from django.db.models import functions as f
 from django.utils import timezone
 
-from tests.counts.meter import measure
+from tests.costs.meter import measure
 from tests.django.conftest import use
 from tests.support.servers import fresh
 

@@ -24,7 +24,7 @@ from django.db.models import F, signals
 from django.test import RequestFactory
 from django.utils import timezone
 
-from tests.counts.meter import measure
+from tests.costs.meter import measure
 from tests.django.shop.models import Customer, Order
 from tests.django.test_transactions import in_a_thread, names
 

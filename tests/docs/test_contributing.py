@@ -10,7 +10,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 FOLDERS = sorted({f"tests/{file.parent.name}" for file in ROOT.glob("tests/*/test_*.py")})
 # They bring a pytest plugin, or tests of others: a call of their own.
-SUITES = {"tests/sqlalchemy_suite", "tests/sqlite3_suite"}
+SUITES = {"tests/conformance/sqlalchemy_suite", "tests/conformance/sqlite3_suite"}
 
 
 @pytest.mark.parametrize("folder", FOLDERS)

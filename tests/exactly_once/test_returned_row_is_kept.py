@@ -7,7 +7,7 @@ from typing import Any
 import apsw
 import pytest
 
-from tests.counts.meter import measure
+from tests.costs.meter import measure
 from tests.exactly_once.conftest import Bank
 from tests.exactly_once.proxy import APPLY, drop_answer
 

@@ -22,7 +22,7 @@ from pyrqlite._database.system_tables.idempotency_keys import (
     REFUSED,
 )
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
-from tests.counts.meter import measure
+from tests.costs.meter import measure
 from tests.exactly_once.proxy import (
     APPLY,
     Act,

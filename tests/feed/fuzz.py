@@ -30,7 +30,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.feed.consumer import Consumer, download, opened, outside, tables_in
 from tests.feed.replica import Replica
 from tests.feed.statements import Statements
-from tests.replica_file.sites import poll_next
+from tests.replica.sites import poll_next
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, RqlitedNode
 

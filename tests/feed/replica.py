@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite import quote_name
 from pyrqlite._replica.file_reader import POSITION
 from tests.feed.consumer import opened, user_tables
-from tests.replica_file.sites import replica_of
+from tests.replica.sites import replica_of
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import query
 

@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
+from tests.determinism.nodes import snapshot
 from tests.local_reads.worker import ACCOUNTS, SCHEMA
-from tests.replicas.nodes import snapshot
 from tests.support.rqlited import RqlitedCluster, RqlitedError, RqlitedNode
 from tests.support.servers import ClusterFactory
 

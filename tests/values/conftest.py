@@ -8,6 +8,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from tests.support.connections import connect as connect
+from tests.support.connections import transport as transport
 from tests.support.servers import Server, fresh
 
 

@@ -1,0 +1,23 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from tests.admin.check.staged import Stage
+
+
+@pytest.fixture
+def stage() -> Iterator[Stage]:
+    """A cluster without nodes."""
+    with ExitStack() as stack:
+        yield Stage(stack)
+
+
+@pytest.fixture
+def three(stage: Stage) -> Stage:
+    """Three nodes that are well."""
+    for _ in range(3):
+        stage.add(fk=True, fsync="off")
+    return stage

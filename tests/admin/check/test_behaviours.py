@@ -1,0 +1,164 @@
+"""`check` notices each behaviour that a server lacks, and leaves nothing behind on it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyrqlite.admin import Diagnosis, check
+from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
+from rqlite_embedded import execution, statements
+from rqlite_embedded.body import Statement
+from rqlite_embedded.results import Change
+from rqlite_embedded.session import Session
+from tests.admin.check.staged import Stage, kinds, post
+from tests.support.servers import NodeFactory
+
+Fault = Callable[[pytest.MonkeyPatch], None]
+NAMES = [behaviour.name for behaviour in BEHAVIOURS]
+
+
+def with_calls(change: Callable[[execution.Call], object]) -> Fault:
+    def install(patch: pytest.MonkeyPatch) -> None:
+        usual = statements._call
+
+        def changed(*arguments: Any) -> execution.Call:
+            call = usual(*arguments)
+            change(call)
+            return call
+
+        patch.setattr(statements, "_call", changed)
+
+    return install
+
+
+def with_statements(change: Callable[[Statement], Statement]) -> Fault:
+    return with_calls(lambda call: setattr(call, "statements", [*map(change, call.statements)]))
+
+
+def replacing(pattern: str, text: str) -> Fault:
+    return with_statements(lambda each: Statement(re.sub(pattern, text, each.sql), each.args))
+
+
+def blobs_as_texts(statement: Statement) -> Statement:
+    values = [each.hex() if isinstance(each, bytes) else each for each in statement.args]
+    return Statement(statement.sql, type(statement.args)(values))
+
+
+def without_counts(patch: pytest.MonkeyPatch) -> None:
+    usual = Session.execute
+
+    def execute(session: Session, statement: Statement, **options: bool) -> object:
+        result = usual(session, statement, **options)
+        return Change() if "SAVEPOINT" in statement.sql else result
+
+    patch.setattr(Session, "execute", execute)
+
+
+def keeps_second_transaction(patch: pytest.MonkeyPatch) -> None:
+    usual = execution._run_list
+
+    def run(session: Session, call: execution.Call, *others: Any) -> object:
+        if [each.sql for each in call.statements] == ["COMMIT; BEGIN IMMEDIATE"]:
+            session.control("BEGIN")
+            raise execution.CallError("transaction has already been committed")
+        return usual(session, call, *others)
+
+    patch.setattr(execution, "_run_list", run)
+
+
+FAULTS: list[tuple[str, Fault]] = [
+    ("values", with_statements(blobs_as_texts)),
+    ("rollback", with_calls(lambda call: setattr(call, "transaction", False))),
+    ("rollback", replacing("^CREATE TABLE .*", r"\g<0>; COMMIT; BEGIN")),
+    ("every item", with_calls(lambda call: setattr(call, "roll_back_on_error", True))),
+    ("several statements", replacing("(?<=.);.*", "")),
+    ("counts", without_counts),
+    ("returning", replacing("(?<=RETURNING 1);.*", "")),
+    ("no rewriting", replacing(r'(?<!")random\(\)', "4")),
+    ("commit", replacing("^COMMIT; BEGIN IMMEDIATE", "SELECT 1")),
+    ("commit", replacing("^COMMIT; BEGIN IMMEDIATE", "REFUSED")),
+    ("commit", keeps_second_transaction),
+    ("chain", replacing("^BEGIN IMMEDIATE", "REFUSED")),
+    ("chain", replacing("^ROLLBACK", "REFUSED")),
+    ("recursive triggers", replacing("PRAGMA recursive_triggers = ON", "SELECT 1")),
+    ("recursive triggers", replacing("PRAGMA recursive_triggers = OFF", "REFUSED")),
+    ("foreign keys", replacing("PRAGMA foreign_keys = OFF", "SELECT 1")),
+    ("foreign keys", replacing("PRAGMA foreign_keys = ON", "REFUSED")),
+]
+
+
+def failed(diagnosis: Diagnosis) -> list[str]:
+    return [re.findall('"(.*?)"', error.problem)[0] for error in diagnosis.errors]
+
+
+def state(url: str) -> list[Any]:
+    """Return the schema and the settings, as the connection for writes has them. Fail if it is in a transaction."""
+    queries = [
+        "DROP VIEW IF EXISTS nothing_at_all",
+        "SELECT name FROM sqlite_schema",
+        "SELECT * FROM pragma_foreign_keys, pragma_recursive_triggers",
+    ]
+    results = post(url, "/db/request?transaction", queries)["results"]
+    assert not any("error" in result for result in results)
+    return [result.get("values") for result in results[1:]]
+
+
+@pytest.mark.parametrize(("name", "fault"), FAULTS, ids=[name for name, _ in FAULTS])
+def test_another_behaviour_is_an_error(stage: Stage, name: str, fault: Fault) -> None:
+    url = stage.add(fk=True, fsync="off").server.url
+    with pytest.MonkeyPatch.context() as patch:
+        fault(patch)
+        assert failed(check(url)) == [name]
+    assert state(url) == [None, [[1, 0]]]
+
+
+def test_transaction_that_a_trial_may_have_left_is_committed(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The embedded server ends it by itself. On rqlited it would take in the writes of other clients."""
+    sent: list[str] = []
+    with_calls(lambda call: sent.extend(each.sql for each in call.statements))(monkeypatch)
+    keeps_second_transaction(monkeypatch)
+    check(stage.add(fsync="off").server.url)
+    assert sent[-3:-1] == ["COMMIT; BEGIN IMMEDIATE", "COMMIT"]
+
+
+def test_follower_that_passes_a_write_on(three: Stage) -> None:
+    three.nodes[1].redirects = False
+    assert failed(three.check()) == ["redirect"]
+
+
+def test_each_trial_has_a_fault_and_passes_without_it(three: Stage) -> None:
+    assert {name for name, _ in FAULTS} | {"redirect"} == {*NAMES}
+    diagnosis = three.check()
+    assert ([*diagnosis.tried], diagnosis.findings) == (NAMES, ())
+
+
+def test_trials_commit_nothing(enforcing: str) -> None:
+    """Even DDL that is undone later would make every client load the schema again."""
+    version = ["PRAGMA schema_version"]
+    before = state(enforcing), post(enforcing, "/db/query", version)
+    diagnosis = check(enforcing)
+    assert kinds(diagnosis) == {"voters": False}
+    assert {*NAMES} - {*diagnosis.tried} == {"redirect"}
+    assert (state(enforcing), post(enforcing, "/db/query", version)) == before
+
+
+def test_transaction_of_another_client_is_left_alone(rqlited_factory: NodeFactory) -> None:
+    url = rqlited_factory().url
+    post(url, "/db/execute", ["BEGIN", "CREATE TABLE theirs (a)"])
+    assert [error.kind for error in check(url).errors] == ["transaction"]
+    assert "error" not in post(url, "/db/execute", ["COMMIT"])["results"][0]
+    assert state(url)[0] == [["theirs"]]
+
+
+def test_page_lists_the_trials() -> None:
+    page = Path(__file__).parents[3] / "docs" / "server-versions.md"
+    section = page.read_text(encoding="utf-8").partition("## What the driver rests on")[2]
+    rows = re.findall(r"^\| (.+?) \| (.+?) \|", section, re.MULTILINE)[1:]
+    assert rows == [(behaviour.name, behaviour.rule) for behaviour in BEHAVIOURS]

@@ -1,0 +1,177 @@
+"""What `check` finds, and whether it is an error or advice. Embedded servers pose as the nodes."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import socket
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyrqlite._cli import main
+from pyrqlite.admin import check
+from pyrqlite.admin._diagnosis import survey
+from rqlite_embedded import EmbeddedServer, Options
+from tests.admin.check.staged import Stage, kinds, post
+from tests.support.rqlited import free_port
+
+# For tests in which the time runs out. Nodes that answer must do so within it.
+SHORT = 0.7
+
+
+def test_embedded_server_in_the_process() -> None:
+    diagnosis = check(":memory:")
+    assert diagnosis.findings == ()
+    assert "chain" in diagnosis.tried
+
+
+def test_only_errors_set_the_exit_code(stage: Stage, capsys: pytest.CaptureFixture[str]) -> None:
+    node = stage.add()
+    assert main(["check", node.server.url]) == 0
+    assert "advice  The cluster has one voter" in capsys.readouterr().out
+    triggers = [
+        f"CREATE TRIGGER stamp{n} AFTER INSERT ON t BEGIN UPDATE t SET a = datetime('now'); END"
+        for n in range(50)
+    ]
+    post(node.server.url, "/db/execute", ["CREATE TABLE t (a DEFAULT CURRENT_TIME)", *triggers])
+    assert main(["check", node.server.url]) == 1
+    shown = capsys.readouterr().out
+    assert "trigger stamp0" in shown
+    assert len(shown.splitlines()) < 24
+
+
+def test_without_trials_nothing_enters_the_log(stage: Stage) -> None:
+    url = stage.add().server.url
+
+    def write() -> Any:
+        return post(url, "/db/execute?raft_index", ["CREATE TABLE IF NOT EXISTS t (a)"])
+
+    before = write()["raft_index"]
+    assert check(url, trials=False).tried == ()
+    assert write()["raft_index"] == before + 1
+
+
+def test_addresses_that_refuse_or_never_answer() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{free_port()},127.0.0.1:{silent.getsockname()[1]}"
+        [error] = check(f"{url}?deadline=0.1", wait=SHORT).findings
+    assert "refused" in error.problem
+    assert "no answer within" in error.problem
+
+
+def test_two_voters_and_a_replica(three: Stage) -> None:
+    three.nodes[2].listed = {"voter": False}
+    assert kinds(three.check(trials=False)) == {"voters": True}
+
+
+def test_no_leader_and_nodes_that_are_down(three: Stage) -> None:
+    three.has_leader = False
+    for node in three.nodes[1:]:
+        node.listed = {"reachable": False, "api_addr": ""}
+    diagnosis = three.check()
+    assert (kinds(diagnosis), diagnosis.tried) == ({"leader": True, "down": True}, ())
+
+
+def test_nodes_that_are_behind(three: Stage) -> None:
+    applied = itertools.count()
+    three.nodes[1].edit_store = lambda store: store.update(fsm_index=next(applied))
+    three.nodes[2].edit_store = lambda store: store["raft"].update(applied_index=7)
+    post(three.nodes[0].server.url, "/db/execute", ["CREATE TABLE not_yet_everywhere (a)"])
+    stuck, lag = three.check(wait=SHORT, trials=False).findings
+    assert (stuck.kind, lag.kind) == ("stuck", "lag")
+    assert "node 3 by 93" in stuck.problem
+
+
+def test_node_that_is_stuck_in_a_write(three: Stage) -> None:
+    three.nodes[2].is_blocked = True
+    assert kinds(three.check(wait=SHORT, trials=False)) == {"blocked": True}
+
+
+def test_node_that_catches_up_is_well(three: Stage) -> None:
+    applied = itertools.count(98)
+    three.nodes[1].edit_store = lambda store: store.update(fsm_index=next(applied))
+    assert three.check(trials=False).findings == ()
+
+
+def test_nodes_that_differ(three: Stage) -> None:
+    odd = three.add(fk=False)
+    odd.edit_store = lambda store: store["sqlite3"].update(extensions=["vec0.so"])
+    post(odd.server.url, "/db/execute", ["CREATE TABLE only_here (a)"])
+    three.add().listed = {"version": "v9.4.5", "api_addr": f"http://127.0.0.1:{free_port()}"}
+    found = {each.kind: each.problem for each in three.check(wait=SHORT).findings}
+    assert {*found} == {"version", "foreign-keys", "extensions", "schema", "unexamined"}
+    assert "v9.4.5 on node 5" in found["version"]
+    assert "no -fk on node 4" in found["foreign-keys"]
+    assert "vec0.so on node 4" in found["extensions"]
+    assert "node 4, in only_here" in found["schema"]
+
+
+def test_advertised_address_of_another_cluster(three: Stage) -> None:
+    with EmbeddedServer(None, Options(raft_addr="n1:4002")) as twin:
+        three.nodes[0].listed = {"api_addr": twin.url}
+        diagnosis = three.check(trials=False)
+    assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
+
+
+def test_behind_one_address(three: Stage) -> None:
+    for node in three.nodes:
+        node.listed = {"api_addr": three.nodes[0].server.url}
+    diagnosis = three.check()
+    assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
+    assert "chain" in diagnosis.tried
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_on"),
+    [
+        ("", True),
+        ("-auto-optimize-int=0.5h", True),
+        ("-auto-optimize-int=0 -auto-optimize-int 10m", True),
+        ("--auto-optimize-int 0h0m", False),
+    ],
+)
+def test_automatic_maintenance_is_advice(stage: Stage, flags: str, is_on: bool) -> None:
+    node = stage.add()
+    node.arguments = ["rqlited", *flags.split(), "data"]
+    node.edit_store = lambda store: store.update(auto_vacuum={})
+    optimize = {"optimize": False} if is_on else {}
+    assert kinds(stage.check(trials=False)) == {"voters": False, "vacuum": False, **optimize}
+
+
+def test_clock_of_the_client(stage: Stage) -> None:
+    [error] = check(stage.add().server.url, clock=lambda: time.time() - 3600).errors
+    assert error.kind == "clock"
+    assert "s ahead" in error.problem
+
+
+def test_permissions(stage: Stage, tmp_path: Path) -> None:
+    permissions = {"app": ["query", "execute"], "reader": ["query", "status"], "probe": ["ready"]}
+    users = [{"username": name, "password": "p", "perms": its} for name, its in permissions.items()]
+    (tmp_path / "users").write_text(json.dumps(users))
+    url = stage.add(auth=str(tmp_path / "users")).server.url
+    app = check(url, user="app", password=lambda: "p")
+    assert (kinds(app), "chain" in app.tried) == ({"status": False}, True)
+    reader = check(url, user="reader", password="p")
+    assert (kinds(reader), reader.tried) == ({"read-only": False, "voters": False}, ())
+    assert kinds(check(url, user="probe", password="p")) == {"login": True}
+    assert kinds(check(url, user="app", password="wrong")) == {"login": True}
+
+
+def test_late_definitions_without_the_permission_status(
+    stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "users").write_text('[{"username": "*", "perms": ["query", "execute"]}]')
+    first, late = (stage.add(auth=str(tmp_path / "users")).server.url for _ in range(2))
+    post(first, "/db/execute", ["CREATE TABLE t (a)"])
+    examine = survey._examine
+
+    def examine_too_early(found: survey.Survey) -> None:
+        examine(found)
+        post(late, "/db/execute", ["CREATE TABLE t (a)"])
+
+    monkeypatch.setattr(survey, "_examine", examine_too_early)
+    both = f"{first},{late.removeprefix('http://')}"
+    assert kinds(check(both, trials=False)) == {"status": False}

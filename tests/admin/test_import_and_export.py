@@ -1,0 +1,292 @@
+"""The commands that move a file in and out, and those for operators."""
+
+from __future__ import annotations
+
+import io
+import sqlite3
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import apsw
+import pytest
+
+import pyrqlite
+from pyrqlite._cli import main
+from pyrqlite._transport.file_transfer import Transfer
+from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite.admin import Admin
+from pyrqlite.admin._backup.backup_files import FileUpload
+from pyrqlite.local_cluster import LocalCluster
+from pyrqlite.node import Node
+from tests.support.connections import Connect
+from tests.support.rqlited import wait_until
+from tests.support.servers import RunningServer
+
+Output = pytest.CaptureFixture[str]
+SHOP = """
+    CREATE TABLE item (
+        id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT COLLATE NOCASE UNIQUE CHECK (name NOT LIKE ' %'),
+        data CHECK (JSON_VALID(data)), at DEFAULT CURRENT_TIMESTAMP, size AS (coalesce(data ->> 'size', 0)));
+    CREATE TABLE stock (shop, item, n, PRIMARY KEY (shop, item)) WITHOUT ROWID;
+    CREATE TABLE "odd one" (a);
+    CREATE VIRTUAL TABLE search USING FTS5(name);
+    CREATE VIEW best AS SELECT bm25(search) FROM search WHERE search MATCH 'tea';
+    CREATE TRIGGER indexed AFTER INSERT ON item BEGIN INSERT INTO search VALUES (new.name); END;
+    INSERT INTO item (name, data) VALUES ('tea', '{"size": 2}'), ('café', '{}');
+    INSERT INTO stock VALUES ('a', 1, 1), ('a', 2, 2);
+    INSERT INTO "odd one" (rowid, a) VALUES (3, 0.3), (7, zeroblob(600000)), (9, NULL);
+    PRAGMA user_version = 4;
+"""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "stdin", io.StringIO())
+
+
+def write(script: str, name: str = "app.db") -> str:
+    """Run a script on a file, as a program with a function, a collation and a tokenizer of its own."""
+    with closing(apsw.Connection(name)) as database, database:
+        database.create_scalar_function("slug", lambda *values: values[0], deterministic=True)
+        database.create_collation("backwards", lambda a, b: (a < b) - (a > b))
+        database.register_fts5_tokenizer("words", lambda *_: lambda *_: iter(()))
+        database.execute(script).fetchall()
+    return name
+
+
+def test_in_and_out(server: RunningServer, connect: Connect, capsys: Output) -> None:
+    assert main(["load", server.url, write(SHOP)]) == 0
+    printed = " ".join(capsys.readouterr().out.split())
+    assert "needs no change" in printed
+    assert "item 2 2 equal odd one 3 3 equal" in printed
+    assert main(["track", server.url, "stock"]) == 0
+    change = "UPDATE stock SET n = n + 1"
+    connect(server.url, exactly_once=True).execute(change)
+    assert main(["export", server.url, "out.db"]) == 0
+    assert sorted(map(str, Path().iterdir())) == ["app.db", "out.db"]
+    with (
+        closing(sqlite3.connect(write(change))) as wanted,
+        closing(sqlite3.connect("out.db")) as found,
+    ):
+        for query in (
+            "SELECT name, sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_stat*'",
+            'SELECT rowid, * FROM "odd one"',
+            "SELECT * FROM item, stock, best, sqlite_sequence",
+            "SELECT * FROM pragma_user_version, pragma_journal_mode",
+        ):
+            assert found.execute(query).fetchall() == wanted.execute(query).fetchall()
+
+
+@pytest.mark.parametrize(
+    ("schema", "said", "code"),
+    [
+        (
+            "CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET a = datetime(); END",
+            "trigger g reads a clock",
+            0,
+        ),
+        (
+            "CREATE TABLE u (a, at DEFAULT CURRENT_TIME);"
+            "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO u (a) VALUES (1); END",
+            "trigger g reads a clock",
+            0,
+        ),
+        ("CREATE TABLE u (a DEFAULT (date('now', 'localtime')))", "time zone", 0),
+        ("CREATE TABLE u (a REFERENCES t)", "foreign keys of u", 0),
+        ("CREATE VIRTUAL TABLE u USING fts5(a, tokenize = words)", "tokenizer: words", 0),
+        ("CREATE INDEX i ON t (slug(a))", "no function slug, needed by index i", 1),
+        ("CREATE TABLE u (a CHECK (slug(a)))", "no function slug, needed by table u", 1),
+        ("CREATE TABLE u (a, b AS (slug(a)))", "slug", 1),
+        ("CREATE VIEW v AS SELECT slug(a) FROM t", "no function slug, needed by view v", 1),
+        ("CREATE INDEX i ON t (a COLLATE backwards)", "no collation backwards", 1),
+        (
+            "CREATE TABLE u (a COLLATE backwards PRIMARY KEY) WITHOUT ROWID; INSERT INTO u SELECT a FROM t",
+            "no collation backwards, needed by table u",
+            1,
+        ),
+        (
+            "PRAGMA writable_schema = ON; INSERT INTO sqlite_schema VALUES"
+            " ('table', 'u', 'u', 0, 'CREATE VIRTUAL TABLE u USING vec0(a float[2])')",
+            "no module vec0",
+            1,
+        ),
+    ],
+)
+def test_what_will_matter(
+    server: RunningServer, connect: Connect, capsys: Output, schema: str, said: str, code: int
+) -> None:
+    file = write(f"CREATE TABLE t (a PRIMARY KEY); INSERT INTO t VALUES ('x'), ('y'); {schema}")
+    assert main(["load", server.url, file, "--yes" if code else "--dry-run"]) == code
+    assert said in "".join(capsys.readouterr())
+    assert (
+        not connect(server.url).execute("SELECT 1 FROM sqlite_schema WHERE name = 't'").fetchall()
+    )
+
+
+def test_missing_function_is_accepted(server: RunningServer) -> None:
+    assert (
+        main(["load", server.url, write("CREATE VIEW v AS SELECT slug(1)"), "--allow-missing"]) == 0
+    )
+
+
+def test_wal(server: RunningServer, connect: Connect, capsys: Output) -> None:
+    with closing(apsw.Connection("app.db")) as program:
+        program.pragma("journal_mode", "wal")
+        program.execute("CREATE TABLE t (a); INSERT INTO t VALUES (1); BEGIN; DELETE FROM t")
+        assert main(["load", server.url, "app.db"]) == 0
+        assert "app.db-wal" in capsys.readouterr().out
+        assert main(["export", server.url, "app.db", "--yes"]) == 1
+    assert connect(server.url).execute("SELECT a FROM t").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize(
+    ("change", "tables"),
+    [
+        ("UPDATE stock SET n = 3 - n", ["stock"]),
+        ("UPDATE stock SET n = n * 1.0", ["stock"]),
+        ("UPDATE stock SET n = n || ''", ["stock"]),
+        ("UPDATE stock SET n = CAST(x'ff' AS TEXT)", ["stock"]),
+        ("UPDATE item SET name = upper(name)", ["item"]),
+        ('UPDATE "odd one" SET a = 0.1 + 0.2 WHERE rowid = 3', ["odd"]),
+        ('UPDATE "odd one" SET rowid = 4 WHERE rowid = 3', ["odd"]),
+        ("DROP TABLE stock", ["sqlite_schema", "stock"]),
+    ],
+)
+def test_differences(server: RunningServer, capsys: Output, change: str, tables: list[str]) -> None:
+    assert main(["load", server.url, write(SHOP)]) == 0
+    assert main(["compare", server.url, write(change)]) == 1
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.split()[0] for line in lines if line.endswith("DIFFERS")] == tables
+
+
+@pytest.mark.parametrize("command", ["load", "boot", "export"])
+def test_nothing_is_replaced_unless_told(server: RunningServer, command: str) -> None:
+    assert main(["load", server.url, write("CREATE TABLE old (a)", "old.db")]) == 0
+    with pytest.raises(SystemExit, match="2"):
+        main([command, server.url, write(SHOP)])
+    assert main(["compare", server.url, "app.db"]) == 1
+    assert main([command, server.url, "app.db", "--yes"]) == 0
+    assert main(["compare", server.url, "app.db"]) == 0
+
+
+def test_bad_files_leave_the_old_data(server: RunningServer) -> None:
+    assert main(["load", server.url, write(SHOP)]) == 0
+    good = Path("app.db").read_bytes()
+    for bad in (b"", b"name,price\n", good[:-4096], good[:4096] + bytes(4096) + good[8192:]):
+        Path("bad.db").write_bytes(bad)
+        assert main(["load", server.url, "bad.db", "--yes"]) == 1
+    assert main(["compare", server.url, "app.db"]) == 0
+
+
+@pytest.mark.parametrize("command", ["load", "boot"])
+@pytest.mark.parametrize(
+    ("owner", "method", "said", "kept"),
+    [
+        (FileUpload, "read", "Nothing was changed", "old.db"),
+        (FileUpload, "finish", "all of the old data or all of the new", "app.db"),
+        (Admin, "backup", "loaded, but not compared", "app.db"),
+    ],
+)
+def test_ctrl_c(
+    server: RunningServer,
+    capsys: Output,
+    command: str,
+    owner: type,
+    method: str,
+    said: str,
+    kept: str,
+) -> None:
+    original = getattr(owner, method)
+
+    def interrupt(self: FileUpload, *arguments: object, **_: object) -> object:
+        if method == "read" and self.left == self.size:  # the first piece is sent
+            return original(self, *arguments)
+        raise KeyboardInterrupt
+
+    assert main(["load", server.url, write("CREATE TABLE old (a)", "old.db")]) == 0
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(owner, method, interrupt)
+        assert main([command, server.url, write(SHOP), "--yes"]) == 130
+    assert said in capsys.readouterr().err
+    assert main(["compare", server.url, kept]) == 0
+
+
+@pytest.mark.parametrize(
+    ("said", "is_applied", "uploads", "code"),
+    [
+        ("store not ready", False, 2, 0),
+        ("leadership lost while committing log", True, 1, 0),
+        ("leadership lost while committing log", False, 1, 1),
+    ],
+)
+def test_election_during_the_load(
+    server: RunningServer,
+    monkeypatch: pytest.MonkeyPatch,
+    said: str,
+    is_applied: bool,
+    uploads: int,
+    code: int,
+) -> None:
+    send, sent = Transfer.send, list[Request]()
+
+    def fail_once(self: Transfer, node: Node, request: Request) -> Response:
+        if request.upload is not None:
+            sent.append(request)
+        if request.upload is None or len(sent) > 1:
+            return send(self, node, request)
+        request.upload.begin()
+        while not is_applied and request.upload.left:
+            request.upload.read(request.upload.left)
+        response = send(
+            self, node, request if is_applied else request._replace(upload=None, body=b"--")
+        )
+        return response._replace(status=500, body=said.encode())
+
+    monkeypatch.setattr(Transfer, "send", fail_once)
+    assert main(["load", server.url, write(SHOP)]) == code
+    assert len(sent) == uploads
+
+
+def test_backup_is_cut_once(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    problems = iter(["it is cut", None])
+    monkeypatch.setattr(
+        "pyrqlite.admin._backup.integrity.SqliteCheck.problem", lambda _: next(problems)
+    )
+    assert main(["load", server.url, write(SHOP)]) == 0
+
+
+def test_bar_on_a_terminal(
+    server: RunningServer, capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert main(["load", server.url, write(SHOP)]) == 0
+    assert "waiting for the nodes: 100%" in capsys.readouterr().err
+
+
+def test_version(capsys: Output) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        main(["--version"])
+    assert capsys.readouterr().out == f"pyrqlite {pyrqlite.__version__}\n"
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_operator(capsys: Output) -> None:
+    with LocalCluster(3, flags=["-fk"]) as cluster:
+        file = write(f"{SHOP} CREATE TABLE sale (item REFERENCES item)")
+        assert main(["boot", cluster.nodes[0].url, file]) == 1
+        assert main(["load", cluster.nodes[2].url, file]) == 0
+        assert "warning" not in capsys.readouterr().out
+        assert main(["ready", cluster.url, "--sync"]) == 0
+        assert main(["snapshot", cluster.url]) == 0
+        assert main(["step-down", cluster.url, "--to", "2"]) == 0
+        wait_until(lambda: cluster.leader == cluster.nodes[1], what="the new leader")
+        cluster.nodes[0].kill()
+        assert main(["ready", cluster.url]) == 1
+        with pytest.raises(SystemExit, match="2"):
+            main(["remove", cluster.url, "1"])
+        assert main(["remove", cluster.url, "9", "--yes"]) == 1
+        assert main(["remove", cluster.url, "1", "--yes"]) == 0
+        assert {node.id for node in cluster.describe()} == {"2", "3"}

@@ -1,0 +1,55 @@
+"""A plugin of pytest that gives SQLAlchemy's own plugin a server of ours."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+
+import pytest
+
+from pyrqlite import DeterminismWarning
+from tests.conformance.sqlalchemy_suite import known
+from tests.conformance.sqlalchemy_suite.server import running_server
+from tests.support.known_syntax import require_known_syntax
+
+_servers = contextlib.ExitStack()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    """Start the server, one for each worker of xdist, and tell the plugin its URL."""
+    require_known_syntax()
+    config.add_cleanup(_servers.close)
+    config.option.dburi = [_servers.enter_context(running_server())]
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_sessionfinish() -> None:
+    """Stop the server now: a worker of xdist may end before its cleanup."""
+    _servers.close()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_setup() -> None:
+    """Let tests write what each node may do in an order of its own; some change the filters for others."""
+    warnings.filterwarnings("ignore", category=DeterminismWarning)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark what cannot pass here."""
+    for item in items:
+        if uses_second_schema(item):
+            item.add_marker(pytest.mark.skip(reason="there is no ATTACH, so no second schema"))
+        skipped = known.reason(item.nodeid, known.SKIPPED)
+        if skipped:
+            item.add_marker(pytest.mark.skip(reason=skipped))
+        failing = known.reason(item.nodeid, known.FAILING)
+        if failing:
+            item.add_marker(pytest.mark.xfail(reason=failing, strict=True))
+
+
+def uses_second_schema(item: pytest.Item) -> bool:
+    """Whether a test of the compliance suite uses another schema without asking whether there is one."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    return any(value is True for name, value in parameters.items() if name.startswith("use_schema"))

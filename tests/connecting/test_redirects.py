@@ -1,0 +1,122 @@
+"""The address that a leader advertises leads, from here, to another database."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+import requests
+
+import pyrqlite
+from tests.support.connections import Connect
+from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
+from tests.support.worlds import ASYNCIO, SYNC
+
+pytestmark = pytest.mark.cluster
+LOGIN: dict[str, Any] = {"user": "app", "password": "secret"}
+
+
+class Stranger(HTTPServer):
+    """Notes each request, and answers it with the status of a real node; with 401 if it is locked."""
+
+    def __init__(self, status: bytes) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.status, self.is_locked = status, False
+        self.seen: list[tuple[str, str | None]] = []
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Stranger
+
+    def do_GET(self) -> None:
+        self.server.seen.append((self.path, self.headers["Authorization"]))
+        self.send_response(401 if self.server.is_locked else 200)
+        self.send_header("Content-Length", str(len(self.server.status)))
+        self.end_headers()
+        self.wfile.write(self.server.status)
+
+    def do_POST(self) -> None:
+        self.do_GET()
+
+
+@pytest.fixture(scope="module")
+def stranger(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stranger]:
+    with running_node(rqlited_binary, tmp_path_factory.mktemp("stranger")) as node:
+        status = requests.get(f"{node.url}/status?key=store", timeout=10).content
+    with Stranger(status) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def tunnelled(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, stranger: Stranger
+) -> Iterator[RqlitedCluster]:
+    options = NodeOptions(
+        foreign_keys=True,
+        users=(User("app", "secret", ("all",)),),
+        raft_timeout="1s",
+        extra=("-join-as", "app", "-http-adv-addr", f"127.0.0.1:{stranger.server_port}"),
+    )
+    with running_cluster(
+        rqlited_binary, tmp_path_factory.mktemp("own"), options=options
+    ) as cluster:
+        with closing(
+            pyrqlite.connect(cluster.leader().url, autocommit=True, discovery=False, **LOGIN)
+        ) as connection:
+            connection.execute("CREATE TABLE t (a)")
+        yield cluster
+
+
+@pytest.mark.parametrize("client", ["sync", "async", "session"])
+@pytest.mark.parametrize(("discovery", "is_locked"), [(True, False), (True, True), (False, False)])
+def test_stranger_gets_no_write_and_no_password(
+    tunnelled: RqlitedCluster,
+    stranger: Stranger,
+    connect: Connect,
+    tmp_path: Path,
+    client: str,
+    discovery: bool,
+    is_locked: bool,
+) -> None:
+    stranger.seen, stranger.is_locked = [], is_locked
+    with requests.Session() as session:
+        session.auth = ("app", "secret")
+        login: dict[str, Any] = {"session": session} if client == "session" else LOGIN
+        world = ASYNCIO if client == "async" else SYNC
+        connection = connect(
+            tunnelled.followers()[0].url, world=world, discovery=discovery, **login
+        )
+        connection.execute("DELETE FROM t")
+        connection.execute("INSERT INTO t VALUES (1)")
+        assert connection.execute("SELECT a FROM t").fetchall() == [(1,)]
+        if world is SYNC:
+            connection.admin.backup(tmp_path / "copy")
+            connection.admin.load(tmp_path / "copy")
+    assert set(stranger.seen) == ({("/status?key=store", None)} if discovery else set())
+
+
+def test_own_leader_is_followed(
+    rqlited_cluster: RqlitedCluster, connect: Connect, transport: dict[str, Any]
+) -> None:
+    connect(rqlited_cluster.leader().url).execute("DROP TABLE IF EXISTS t")
+    connection = connect(rqlited_cluster.followers()[0].url, **transport)
+    connection.execute("SELECT 1")
+    assert str(connection.session.cluster.nodes.leader) == rqlited_cluster.leader().url
+
+
+def test_translated_address_is_asked_with_the_password(
+    tunnelled: RqlitedCluster, connect: Connect
+) -> None:
+    leader = tunnelled.leader().url
+    connection = connect(
+        tunnelled.followers()[0].url, translate_address=lambda url: leader, **LOGIN
+    )
+    connection.execute("SELECT 1")
+    assert str(connection.session.cluster.nodes.leader) == leader

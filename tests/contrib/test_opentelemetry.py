@@ -1,0 +1,67 @@
+"""The spans that the instrumentor for OpenTelemetry makes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from tests.support.servers import RunningServer
+from tests.support.worlds import World
+
+
+def test_opentelemetry(server: RunningServer, world: World) -> None:
+    pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+    from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
+
+    exporter, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    make: Any = PyrqliteInstrumentor  # its base has no annotations
+    instrumentor = make()
+    instrumentor.instrument(tracer_provider=provider, sql=True)
+    connection = world.connect(server.url, autocommit=True)
+    try:
+        connection.execute("CREATE TABLE t (a UNIQUE)")
+        connection.execute("INSERT INTO t VALUES (1)")
+        with pytest.raises(pyrqlite.IntegrityError):
+            connection.execute("INSERT INTO t VALUES (1)")
+    finally:
+        instrumentor.uninstrument()
+    connection.execute("SELECT 1")
+    connection.close()
+    assert [span.name for span in exporter.get_finished_spans()] == ["CREATE", "INSERT", "INSERT"]
+    span = exporter.get_finished_spans()[-1]
+    assert span.attributes is not None
+    address, _, port = server.url.removeprefix("http://").rpartition(":")
+    assert span.attributes["server.address"] == address
+    assert span.attributes["server.port"] == int(port)
+    assert span.attributes["db.query.text"] == "INSERT INTO t VALUES (1)"
+    assert span.attributes["error.type"] == "IntegrityError"
+    assert span.attributes["db.response.status_code"] == "SQLITE_CONSTRAINT_UNIQUE"
+    assert [event.name for event in span.events] == ["request"] * len(span.events) != []
+
+
+@pytest.mark.parametrize("sql", [False, True])
+def test_span_of_an_error_has_sql_only_if_asked(sql: bool) -> None:
+    pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+    from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
+
+    exporter, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    make: Any = PyrqliteInstrumentor
+    make().instrument(tracer_provider=provider, sql=sql)
+    try:
+        with pyrqlite.connect(":memory:") as connection, pytest.raises(pyrqlite.Error):
+            connection.execute("SELECT 1 AS a 'secret'")
+    finally:
+        make().uninstrument()
+    assert any("secret" in span.to_json() for span in exporter.get_finished_spans()) == sql

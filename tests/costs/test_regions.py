@@ -1,0 +1,156 @@
+"""A client beside a follower, far from the leader."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from django.db import transaction
+from django.db.models import F
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._replica import file_reader, freshness
+from pyrqlite._replica import replica_reads as local_read
+from pyrqlite._transport import Transport
+from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite.node import Node
+from rqlite_embedded import EmbeddedServer
+from tests.costs import catalog
+from tests.costs.catalog import Article, Maker
+from tests.costs.meter import Cost, is_logged, measure
+from tests.support.fake_clock import FakeClock
+from tests.support.plain_http import send_once
+from tests.support.worlds import replace_transport
+from tests.transactions.clients import query
+
+
+def round_trips(cost: Cost) -> int:
+    """One for each request to the leader, and one more if the leader needs a quorum."""
+    far = [each for each in cost.requests if "level=none" not in each.target]
+    return sum(2 if is_logged(each) or "linearizable" in each.target else 1 for each in far)
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, 10),
+        ({"level": "none"}, 5),
+        pytest.param({"local": "auto"}, 5, marks=pytest.mark.rqlited),
+    ],
+    ids=["default", "none", "local"],
+)
+def test_a_checkout(
+    url: str, options: dict[str, Any], expected: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", math.inf)
+    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(local_read, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(local_read, "_SECONDS", 60.0)
+    catalog.create(url, "article", 10)
+
+    def checkout() -> None:
+        with transaction.atomic():
+            Maker.objects.get(pk=1)
+            Article.objects.get(pk=3)
+            maker = Maker.objects.create()
+            for n in range(3):  # each fetches the row that might have its name
+                Article.objects.create(name=f"line {n} of {maker.pk}", maker=maker)
+            Article.objects.filter(pk=3).update(stock=F("stock") + 1)
+
+    with catalog.django_at(url, **options):
+        costs = [measure(checkout) for _ in range(5)]
+        assert round_trips(costs[-1]) <= expected
+        if options:  # only the first reserves keys; by default a new process takes few at a time
+            assert [cost.entries for cost in costs[1:]] == [1] * 4
+        assert Article.objects.get(pk=3).stock == 10
+
+
+def test_spare_keys_leave_one_gap_if_others_insert_too(url: str, leader: Connection) -> None:
+    with closing(pyrqlite.connect(url, level="none")) as far:
+        for n in range(1, 7):
+            writer = far if n % 2 else leader
+            writer.execute("INSERT INTO t (n) VALUES (?)", (n,))
+            writer.commit()
+    assert [key for (key,) in query(leader, "SELECT id FROM t ORDER BY n")] == [
+        1,
+        2,
+        *range(34, 39),
+    ]
+
+
+@dataclass
+class StoppedFollower:
+    """A transport that sends all reads of the level none to an old copy of the database."""
+
+    inner: Transport
+    copy: Node
+
+    def send(self, node: Node, request: Request) -> Response:
+        return self.inner.send(self.copy if "level=none" in request.target else node, request)
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+@pytest.fixture
+def leader(url: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)"
+        )
+        yield connection
+
+
+@pytest.fixture
+def lagging(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Connection]:
+    """A connection whose follower gets no more writes."""
+    fake_clock.be_fast()
+    with ExitStack() as stack:
+        follower = stack.enter_context(EmbeddedServer(None))
+        connection = stack.enter_context(closing(pyrqlite.connect(url, level="none")))
+        copy = stack.enter_context(closing(pyrqlite.connect(follower.url, autocommit=True)))
+        connection.execute("DELETE FROM t")  # loads the schema
+        connection.rollback()
+        send_once(follower.url, "POST", "/db/load", send_once(url, "GET", "/db/backup").body)
+        [node] = copy.session.cluster.nodes.seeds
+        replace_transport(connection, lambda inner: StoppedFollower(inner, node))
+        yield connection
+        connection.rollback()
+
+
+def write_outside(url: str, sql: str) -> None:
+    """Write as another program, which moves no clock."""
+    body, headers = json.dumps([sql]).encode(), {"Content-Type": "application/json"}
+    send_once(url, "POST", "/db/execute", body, headers)
+
+
+def test_the_commit_validates_the_rows_of_a_follower(url: str, lagging: Connection) -> None:
+    write_outside(url, "UPDATE t SET n = 10")
+    increment = "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n"
+    assert query(lagging, increment) == [(1,)]
+    with pytest.raises(pyrqlite.SerializationError):
+        lagging.commit()
+    lagging.rollback()
+    assert query(lagging, increment) == [(11,)]
+
+
+@pytest.mark.parametrize(
+    "write", ["INSERT INTO t VALUES (1, 1)", "UPDATE t SET n = 1 WHERE id = 2"]
+)
+def test_no_write_fails_since_a_follower_lags(url: str, lagging: Connection, write: str) -> None:
+    write_outside(url, "UPDATE t SET id = 2")
+    assert lagging.execute(write).rowcount == 1
+    lagging.commit()
+
+
+def test_a_client_does_not_conflict_with_itself(lagging: Connection) -> None:
+    for n in (1, 2, 3):
+        assert query(lagging, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n") == [(n,)]
+        lagging.commit()

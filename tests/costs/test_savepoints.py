@@ -1,0 +1,58 @@
+"""ROLLBACK TO costs as much as what it undoes, however long the transaction is."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from tests.costs.meter import measure
+
+ADD = "INSERT INTO t VALUES (?, ?)"
+
+
+@pytest.mark.parametrize("isolation", ["SERIALIZABLE", "READ COMMITTED"])
+@pytest.mark.parametrize("follows_ddl", [False, True])
+@pytest.mark.slow
+def test_a_block_that_fails_after_a_write(url: str, isolation: str, follows_ddl: bool) -> None:
+    with closing(pyrqlite.connect(url, isolation_level=isolation)) as connection:
+        connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY, n INT CHECK (n >= 0))")
+        connection.commit()
+        if follows_ddl:
+            connection.execute("CREATE TABLE other (a)")
+
+        def loop(start: int, stop: int) -> None:
+            for n in range(start, stop):
+                connection.execute(ADD, (f"kept {n}", n))
+                connection.execute("SAVEPOINT s")
+                connection.execute(ADD, (f"undone {n}", n))
+                with pytest.raises(pyrqlite.IntegrityError):
+                    connection.execute(ADD, (f"kept {n}", n))
+                connection.execute("ROLLBACK TO s")
+                connection.execute("RELEASE s")
+
+        loop(0, 5)
+        early = measure(lambda: loop(5, 10))
+        loop(10, 100)
+        late = measure(lambda: loop(100, 105))
+        connection.commit()
+        assert connection.execute("SELECT count(*) FROM t").fetchall() == [(105,)]
+        assert late.calls <= 1.05 * early.calls, (early.calls, late.calls)
+
+
+def test_an_undone_result_may_change_at_read_committed(url: str) -> None:
+    with (
+        closing(pyrqlite.connect(url, isolation_level="READ COMMITTED")) as one,
+        closing(pyrqlite.connect(url, autocommit=True)) as other,
+    ):
+        other.executescript(
+            "CREATE TABLE t (id TEXT PRIMARY KEY, n); INSERT INTO t VALUES ('a', 0)"
+        )
+        one.execute(ADD, ("b", 0))
+        one.execute("SAVEPOINT s")
+        one.execute("UPDATE t SET n = n + 1 WHERE id = 'a' RETURNING n")
+        one.execute("ROLLBACK TO s")
+        other.execute("DELETE FROM t")
+        one.commit()
+        assert other.execute("SELECT * FROM t").fetchall() == [("b", 0)]

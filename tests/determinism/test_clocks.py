@@ -1,0 +1,157 @@
+"""Clocks and random sources: each node has its own, and reads it anew when it replays its log."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.determinism.nodes import differing_tables, execute, settle
+from tests.determinism.workload import DONE, Body, connected, run
+from tests.support.rqlited import RqlitedCluster
+
+pytestmark = pytest.mark.cluster
+
+CLOCKED = """CREATE TABLE clocked(
+    id INTEGER PRIMARY KEY,
+    v INTEGER,
+    at TIMESTAMP DEFAULT CURRENT_TIMESTAMP,
+    exact TEXT DEFAULT (strftime('%Y-%m-%d %H:%M:%f', 'now')),
+    random TEXT DEFAULT (hex(randomblob(16))))"""
+
+
+@pytest.fixture
+def clocked(uneven: RqlitedCluster) -> RqlitedCluster:
+    """A table whose defaults read clocks and random sources."""
+    execute(uneven, DONE, CLOCKED)
+    return uneven
+
+
+class TestOwnWrites:
+    """Clocks in what the driver itself sends."""
+
+    def test_frozen(self, clocked: RqlitedCluster) -> None:
+        def body(connection: Connection) -> None:
+            connection.execute("INSERT INTO clocked(v) VALUES (1), (2)")
+            connection.execute("INSERT INTO clocked DEFAULT VALUES")
+            connection.execute("UPDATE clocked SET at = CURRENT_TIMESTAMP WHERE v = 1")
+            connection.execute("UPDATE clocked SET exact = julianday('now') WHERE v = 2")
+            connection.execute("DELETE FROM clocked WHERE at < datetime('now', '-1 day')")
+
+        fate = run(clocked, body)
+        assert len(fate.acknowledged) == 5
+        assert fate.kept
+        assert differing_tables(clocked) == set()
+
+    def test_no_two_rows_share_a_random_value(self, clocked: RqlitedCluster) -> None:
+        update = "UPDATE clocked SET random = hex(randomblob(8)), exact = julianday('n' || ?) WHERE v = ?"
+
+        def client(number: int) -> None:
+            with connected(clocked, autocommit=number % 2 == 0) as connection:
+                for step in range(5):
+                    # Two clients add a row with each `v`, and the last one is this client's own.
+                    v = step * 10 + (number if step == 4 else number // 2)
+                    with suppress(pyrqlite.NotSupportedError, pyrqlite.SerializationError):
+                        connection.execute("INSERT INTO clocked(v) VALUES (?)", (v,))
+                        connection.execute(update, ("ow", v))
+                        connection.commit()
+                    connection.rollback()
+
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(client, range(8)))
+        with connected(clocked, autocommit=True) as connection:
+            drawn = connection.execute(
+                "SELECT random FROM clocked WHERE length(random) = 16"
+            ).fetchall()
+        assert len(set(drawn)) == len(drawn) >= 4
+        settle(clocked)
+        assert differing_tables(clocked) == set()
+
+    def test_not_frozen_the_nodes_differ(self, clocked: RqlitedCluster) -> None:
+        def body(connection: Connection) -> None:
+            connection.execute("INSERT INTO clocked(v) VALUES (1), (2)")
+
+        run(clocked, body, freeze=False)
+        assert differing_tables(clocked) == {"clocked"}
+
+
+def read_then_write(query: str) -> Body:
+    """Looks at what others wrote, then writes."""
+
+    def body(connection: Connection) -> None:
+        assert connection.execute(query).fetchall()
+
+    return body
+
+
+class TestClocksOfOthers:
+    """Clock columns that clients of another kind let each node fill."""
+
+    READS = (
+        "SELECT * FROM clocked WHERE id = 1",
+        "SELECT id, at, exact FROM clocked WHERE v < 3",
+        "SELECT max(exact) FROM clocked",
+        "SELECT c.exact FROM clocked c JOIN clocked d ON d.id = c.id WHERE c.v = 2",
+    )
+
+    @pytest.fixture
+    def filled(self, clocked: RqlitedCluster) -> RqlitedCluster:
+        execute(clocked, *(f"INSERT INTO clocked(v) VALUES ({v})" for v in range(10)))
+        settle(clocked)
+        assert differing_tables(clocked) == {"clocked"}
+        return clocked
+
+    def test_transactions_that_read_them_are_kept(self, filled: RqlitedCluster) -> None:
+        def body(connection: Connection) -> None:
+            for query in self.READS:
+                read_then_write(query)(connection)
+
+        fate = run(filled, body)
+        assert len(fate.acknowledged) == 5
+        assert fate.kept
+
+    @pytest.mark.parametrize("query", READS)
+    def test_changes_of_them_are_noticed(self, filled: RqlitedCluster, query: str) -> None:
+        with connected(filled) as connection, connected(filled, autocommit=True) as other:
+            read_then_write(query)(connection)
+            other.execute("UPDATE clocked SET exact = 'z' WHERE id IN (1, 3)")
+            connection.execute("INSERT INTO done VALUES (1)")
+            with pytest.raises(pyrqlite.SerializationError):
+                connection.commit()
+
+
+class TestTriggersAndChecks:
+    """Clocks in the schema, which nothing that is sent can freeze."""
+
+    WRITE = "INSERT INTO watched(v) VALUES (?)"
+
+    @pytest.fixture
+    def watched(self, uneven: RqlitedCluster) -> RqlitedCluster:
+        execute(
+            uneven,
+            DONE,
+            "CREATE TABLE watched(id INTEGER PRIMARY KEY, v INTEGER, CHECK (CURRENT_TIMESTAMP > ''))",
+            "CREATE TABLE trail(v INTEGER, exact TEXT)",
+            "CREATE TRIGGER follow AFTER INSERT ON watched BEGIN "
+            "INSERT INTO trail VALUES (new.v, strftime('%Y-%m-%d %H:%M:%f', 'now')); END",
+        )
+        return uneven
+
+    @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
+    def test_transactions_are_kept(self, watched: RqlitedCluster) -> None:
+        def body(connection: Connection) -> None:
+            connection.execute("SELECT * FROM trail").fetchall()
+            connection.execute(self.WRITE, (1,))
+            assert connection.execute("SELECT v FROM watched").fetchall()
+
+        fate = run(watched, body)
+        assert len(fate.acknowledged) == 5
+        assert fate.kept
+        assert differing_tables(watched) == {"trail"}
+
+    def test_warned_of(self, watched: RqlitedCluster) -> None:
+        with connected(watched) as connection, pytest.warns(pyrqlite.DeterminismWarning):
+            connection.execute(self.WRITE, (1,))

@@ -1,0 +1,74 @@
+"""Another process has locked the database file of one node, as a backup does for a moment, while commits arrive:
+the node waits, and applies them.
+
+SQLite waits for a lock only if the transaction begins with a write. After a SELECT the first write fails at once,
+and the transaction is missing on that node for good.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+
+import pytest
+
+from pyrqlite import Connection
+from tests.determinism.nodes import differing_tables, execute, settle
+from tests.determinism.workload import DONE, connected, held
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
+
+pytestmark = pytest.mark.cluster
+
+
+@contextmanager
+def locked(node: RqlitedNode) -> Iterator[None]:
+    """Hold the lock that a write to the node's database needs."""
+    file = node.directory / "data" / "db.sqlite"
+    with closing(sqlite3.connect(file, isolation_level=None)) as connection:
+        connection.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+        finally:
+            connection.execute("ROLLBACK")
+
+
+def executions(node: RqlitedNode) -> int:
+    """How many statements the node has begun to execute."""
+    found: int = node.send("GET", "/debug/vars").json["db"]["executions"]
+    return found
+
+
+def read_and_write(connection: Connection, number: int) -> None:
+    with connection:
+        (n,) = connection.execute("SELECT n FROM t WHERE id = 1").fetchone()
+        connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
+        connection.execute("INSERT INTO done VALUES (?)", (number,))
+
+
+def run_script(connection: Connection, number: int) -> None:
+    connection.executescript(
+        f"DROP TABLE IF EXISTS missing; INSERT INTO done SELECT {number}; UPDATE t SET n = n + 1;"
+    )
+
+
+@pytest.mark.parametrize("exactly_once", [False, True])
+@pytest.mark.parametrize("write", [read_and_write, run_script])
+def test_commits_wait(
+    uneven: RqlitedCluster, write: Callable[[Connection, int], None], exactly_once: bool
+) -> None:
+    execute(
+        uneven, DONE, "CREATE TABLE t(id INTEGER PRIMARY KEY, n)", "INSERT INTO t VALUES (1, 0)"
+    )
+    follower = uneven.followers()[0]
+    with connected(uneven, exactly_once=exactly_once) as connection:
+        write(connection, 0)
+        settle(uneven)
+        before = executions(follower)
+        with locked(follower):
+            for number in range(1, 4):
+                write(connection, number)
+            wait_until(lambda: executions(follower) > before, what="the follower runs a commit")
+    settle(uneven)
+    assert held(uneven) == [{0, 1, 2, 3}] * 3
+    assert differing_tables(uneven) == set()

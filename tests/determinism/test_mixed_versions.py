@@ -1,0 +1,182 @@
+"""No write succeeds on some nodes only. The embedded server is the new leader, and other nodes are in its list."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, DeterminismWarning, NotSupportedError
+from pyrqlite._cluster.discovery import nodes_in
+from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite._database.state import server_versions
+from pyrqlite._database.writes import feature_gate
+from pyrqlite._sql.statement import parse
+from tests.costs.meter import measure
+from tests.support.servers import Server, fresh
+
+OLD, NEW, DOWN = "v9.4.5", "v10.2.7", None
+NEW_DDL = "ALTER TABLE t ALTER COLUMN doc SET NOT NULL"
+
+
+class Cluster:
+    """A connection, and the version of a second node."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.version: str | None = NEW
+
+    def nodes_in(self, outcome: object) -> Mapping[str, NodeInfo]:
+        other = NodeInfo("other", "", None, True, False, self.version is not DOWN, self.version)
+        return {**(nodes_in(outcome) or {}), "other": other}
+
+    def becomes(self, version: str | None) -> None:
+        """Change the second node, and let the time until the next listing pass."""
+        self.version = version
+        self.connection.session.database.capabilities.next_listing = 0.0
+
+    def is_fast(self) -> bool:
+        """Return whether many rows with floats travel as one statement."""
+        self.connection.execute("SELECT 1")
+        rows = [(n / 3,) for n in range(100)]
+        cost = measure(lambda: self.connection.executemany("INSERT INTO t(x) VALUES (?)", rows))
+        return cost.requests[-1].sent_bytes < 100 * len("INSERT INTO t(x) VALUES (?)") + 2000
+
+
+@pytest.fixture
+def cluster(embedded_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    fresh(embedded_server.url)
+    with closing(pyrqlite.connect(embedded_server.url, autocommit=True)) as connection:
+        made = Cluster(connection)
+        monkeypatch.setattr(server_versions, "nodes_in", made.nodes_in)
+        connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, x REAL, doc TEXT)")
+        connection.execute("INSERT INTO t VALUES (1, 0.5, '[]')")
+        yield made
+
+
+@pytest.mark.parametrize(
+    ("sql", "since"),
+    [
+        (NEW_DDL, (10, 0, 1)),
+        ("ALTER TABLE t ADD CONSTRAINT c CHECK (x > 0)", (10, 0, 1)),
+        ("ALTER TABLE t ADD CHECK (x > 0)", (10, 0, 1)),
+        ("ALTER TABLE t DROP CONSTRAINT c", (10, 0, 1)),
+        ("CREATE TRIGGER g DELETE ON t BEGIN UPDATE u AS v SET a = v.b; END", (10, 0, 1)),
+        ("CREATE TRIGGER g DELETE ON t BEGIN UPDATE u SET a = 1 FROM t AS v; END", None),
+        ("UPDATE u AS v SET a = v.b", None),
+        ("REINDEX EXPRESSIONS", (10, 0, 1)),
+        ("CREATE VIEW v AS SELECT if(1, 2), JSON_ARRAY_INSERT(doc, '$[0]', 1) FROM t", (10, 0, 1)),
+        ("DELETE FROM t WHERE id IN (SELECT value FROM jsonb_each(?))", (9, 3, 7)),
+        ("CREATE TABLE u (a DEFAULT (unistr('a')))", (8, 42, 0)),
+        ("UPDATE t SET x = iif(x, 1)", (8, 36, 17)),
+        ("CREATE TRIGGER g DELETE ON t BEGIN SELECT RAISE(ABORT, 'a' || 1); END", (8, 36, 17)),
+        ("CREATE VIRTUAL TABLE f USING fts5(a, locale = 1)", (8, 36, 17)),
+        ("CREATE TRIGGER g DELETE ON t BEGIN SELECT RAISE(ABORT, 'a'); END", None),
+        ("CREATE VIRTUAL TABLE f USING fts5(locale)", None),
+        ("ALTER TABLE t ADD COLUMN y NOT NULL DEFAULT 1 CHECK (y)", None),
+        ("UPDATE t SET doc = iif(x, 'json_array_insert(', 2)", None),
+    ],
+)
+def test_features(sql: str, since: tuple[int, ...] | None) -> None:
+    feature = parse(sql).feature
+    assert (feature and feature.since.rqlite) == since
+
+
+def test_new_sql_is_refused(cluster: Cluster) -> None:
+    connection = cluster.connection
+    cluster.becomes(OLD)
+    create, alter = "CREATE TABLE u (a)", "ALTER TABLE u ADD CHECK (a)"
+    for sql in (NEW_DDL, "UPDATE t SET doc = json_array_insert(doc, '$[0]', 1)", "MERGE INTO t"):
+        with pytest.raises(NotSupportedError, match="upgrade all nodes first"):
+            connection.execute(sql)
+    with pytest.raises(NotSupportedError, match=r"needs rqlite 10\.0\.1 .* runs 9\.4\.5"):
+        connection.executescript(f"{create}; {alter}")
+    with connection.transaction():
+        connection.execute(create)
+        with pytest.raises(NotSupportedError):
+            connection.execute(alter)
+    found = connection.execute("SELECT sql FROM sqlite_schema WHERE name = 'u'").fetchall()
+    assert found == [(create,)]
+    cluster.becomes(NEW)
+    connection.execute(alter)
+
+
+def test_new_ddl_needs_a_recent_list(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(feature_gate, "_RECENT_SECONDS", 0.0)
+    cluster.version = OLD
+    with pytest.raises(NotSupportedError):
+        cluster.connection.execute(NEW_DDL)
+
+
+def test_forms_follow_the_oldest_node(cluster: Cluster) -> None:
+    steps = [(NEW, True), (DOWN, True), (OLD, False), (DOWN, False), (NEW, True)]
+    for version, is_fast in steps:
+        cluster.becomes(version)
+        cluster.connection.execute("DELETE FROM t")
+        assert cluster.is_fast() == is_fast, version
+
+
+def test_a_reader_gets_the_fast_forms_again(cluster: Cluster) -> None:
+    cluster.becomes(OLD)
+    cluster.connection.execute("DELETE FROM t")
+    cluster.becomes(NEW)
+    for _ in range(2):
+        cluster.connection.execute("SELECT 1")
+    assert cluster.connection.session.database.capabilities.has_exact_json_reals
+
+
+def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
+    cluster.connection.session.database.capabilities.record_nodes({"1": NEW})
+    cluster.becomes(DOWN)
+    with pytest.raises(NotSupportedError, match="node other does not tell its version"):
+        cluster.connection.execute(NEW_DDL)
+    assert not cluster.is_fast()
+
+
+def test_a_node_that_is_down_stops_no_application(cluster: Cluster) -> None:
+    connection = cluster.connection
+    connection.session.database.capabilities.record_nodes({"1": NEW})
+    cluster.becomes(DOWN)
+    connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', if(x, 1, 2))")
+    connection.execute("CREATE TRIGGER g DELETE ON t BEGIN SELECT RAISE(ABORT, 'a' || 1); END")
+    assert connection.execute("SELECT doc FROM t").fetchall() == [("[1]",)]
+
+
+def test_one_warning_for_texts_of_floats(cluster: Cluster) -> None:
+    connection, update = cluster.connection, "UPDATE t SET doc = json_set(doc, '$[0]', ?)"
+    connection.execute(update, [1 / 3])
+    cluster.becomes(OLD)
+    connection.execute(update, ["a text"])
+    connection.execute("UPDATE t SET x = x + ?", [1 / 3])
+    with pytest.warns(DeterminismWarning, match="pyrqlite verify"), connection.transaction():
+        connection.execute(update, [1 / 3])
+    connection.execute("UPDATE t SET doc = x")
+
+
+def test_one_version_needs_no_further_list(cluster: Cluster) -> None:
+    capabilities = cluster.connection.session.database.capabilities
+    listed_at = capabilities.listed_at
+    cluster.connection.execute("CREATE INDEX i ON t (x)")
+    cluster.connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', 1)")
+    cluster.connection.executescript("DROP INDEX i; DELETE FROM t")
+    assert capabilities.listed_at == listed_at
+
+
+@pytest.mark.parametrize("way", ["alone", "transaction", "script"])
+def test_statistics_are_made_before_a_write_names_them(cluster: Cluster, way: str) -> None:
+    connection = cluster.connection
+    connection.execute("DROP TABLE IF EXISTS sqlite_stat1")
+    connection.autocommit = way != "transaction"
+    (connection.executescript if way == "script" else connection.execute)(
+        'DELETE FROM main."SQLITE_STAT1"'
+    )
+    connection.commit()
+    assert connection.execute("SELECT count(*) FROM sqlite_stat1").fetchall() == [(0,)]
+
+
+def test_a_copy_of_statistics_warns(cluster: Cluster) -> None:
+    cluster.connection.execute("UPDATE t SET doc = 'sqlite_stat1'")
+    with pytest.warns(DeterminismWarning, match="other rows in sqlite_stat1"):
+        cluster.connection.execute("UPDATE t SET doc = (SELECT max(stat) FROM sqlite_stat1)")

@@ -1,0 +1,149 @@
+"""Writes that some nodes refuse and others do not: all later commits still arrive on every node.
+
+The trigger reads `total_changes()`: a node that was started again has forgotten it. So the same write comes out
+differently there, as with a trigger that reads a clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.determinism.nodes import execute, replay, rows, settle, snapshot
+from tests.determinism.workload import DONE, connected, held
+from tests.support.rqlited import RqlitedCluster, RqlitedNode
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
+]
+
+MANY = 1000  # changes that each node has made before one is started again
+SCHEMA = (
+    DONE,
+    "CREATE TABLE t(id INTEGER PRIMARY KEY, n INTEGER)",
+    "CREATE TABLE watched(id INTEGER PRIMARY KEY)",
+    "CREATE TABLE ballast(a)",
+    "INSERT INTO t VALUES (1, 0), (2, 0)",
+    f"INSERT INTO ballast WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT {MANY}) "
+    "SELECT i FROM n",
+)
+WRITE = "INSERT INTO watched VALUES (1)"
+
+
+def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
+    """Start one follower again, and have a trigger refuse rows on the nodes for which `refused` is true."""
+    execute(cluster, *SCHEMA)
+    with connected(cluster) as connection:  # the driver's tables are there before
+        count(connection, 0)
+    settle(cluster)
+    node = cluster.followers()[0]
+    snapshot(node)
+    replay(cluster, [node])
+    execute(
+        cluster,
+        f"CREATE TRIGGER guard BEFORE INSERT ON watched WHEN {refused} "
+        "BEGIN SELECT RAISE(ABORT, 'refused here'); END",
+    )
+    settle(cluster)
+    return node
+
+
+def count(connection: Connection, number: int) -> None:
+    """One transaction that depends on what the last one wrote."""
+    (n,) = connection.execute("SELECT n FROM t WHERE id = 1").fetchone()
+    assert n == number
+    connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
+    connection.execute("INSERT INTO done VALUES (?)", (number,))
+    connection.commit()
+
+
+def write_in_transaction(connection: Connection) -> None:
+    connection.execute("SELECT * FROM watched").fetchall()
+    connection.execute(WRITE)
+    connection.commit()
+
+
+def write_alone(connection: Connection) -> None:
+    connection.autocommit = True
+    try:
+        connection.execute(WRITE)
+    finally:
+        connection.autocommit = False
+
+
+def count_on(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
+    """Ten transactions, each by two clients in turn; before them `write` by the first."""
+    with connected(cluster) as one, connected(cluster) as other:
+        if write is not None:
+            write(one)
+        for number in range(1, 11):
+            count((one, other)[number % 2], number)
+    settle(cluster)
+
+
+def expect_all_counted(cluster: RqlitedCluster) -> None:
+    assert held(cluster) == [set(range(11))] * 3
+    assert [rows(node, "SELECT n FROM t WHERE id = 1") for node in cluster.nodes] == [[(11,)]] * 3
+
+
+@pytest.mark.parametrize("write", [write_in_transaction, write_alone])
+def test_a_node_that_refuses_a_write_lacks_that_row_alone(
+    uneven: RqlitedCluster, write: Callable[[Connection], None]
+) -> None:
+    node = forget(uneven, f"total_changes() < {MANY}")
+    count_on(uneven, write)
+    expect_all_counted(uneven)
+    assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
+        [] if each is node else [(1,)] for each in uneven.nodes
+    ]
+
+
+def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedCluster) -> None:
+    node = forget(uneven, f"total_changes() >= {MANY}")
+
+    def refused(connection: Connection) -> None:
+        with pytest.raises(pyrqlite.Error, match="refused here"):
+            write_alone(connection)
+
+    count_on(uneven, refused)
+    expect_all_counted(uneven)
+    assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
+        [(1,)] if each is node else [] for each in uneven.nodes
+    ]
+
+
+def test_who_was_refused_goes_on(uneven: RqlitedCluster) -> None:
+    """A transaction that reads the table of the refused write, before anybody has written anything else."""
+    forget(uneven, f"total_changes() >= {MANY}")
+    with connected(uneven) as connection:
+        with pytest.raises(pyrqlite.Error, match="refused here"):
+            write_alone(connection)
+        assert connection.execute("SELECT * FROM watched").fetchall() == []
+        connection.execute("INSERT INTO done VALUES (1)")
+        connection.commit()
+    settle(uneven)
+    assert held(uneven) == [{0, 1}] * 3
+
+
+def test_what_a_node_lacks_is_not_overwritten(uneven: RqlitedCluster) -> None:
+    """A transaction reads from the node that has refused a write, and so an old row."""
+    node = forget(uneven, "0")
+    execute(
+        uneven,
+        f"CREATE TRIGGER late BEFORE UPDATE ON t WHEN old.id = 2 AND total_changes() < {MANY} "
+        "BEGIN SELECT RAISE(ABORT, 'refused here'); END",
+    )
+    with connected(uneven, autocommit=True) as connection:
+        connection.execute("UPDATE t SET n = 7 WHERE id = 2")
+        connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # so the node's clock is late no more
+    settle(uneven)
+    with connected(uneven, host=node.http_address, level="none", discovery=False) as connection:
+        (n,) = connection.execute("SELECT n FROM t WHERE id = 2").fetchone()
+        assert n == 0
+        connection.execute("INSERT INTO t VALUES (3, ?)", (n,))
+        with pytest.raises(pyrqlite.SerializationError):
+            connection.commit()

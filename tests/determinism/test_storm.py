@@ -1,0 +1,109 @@
+"""The storm, on a cluster and on a single node. PYRQLITE_STORM_SECONDS makes it longer."""
+
+from __future__ import annotations
+
+import os
+import random
+from pathlib import Path
+
+import pytest
+
+from pyrqlite.admin import verify
+from tests.determinism.nodes import contents, differing_tables, replay, rows, settle
+from tests.determinism.storm import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, Storm
+from tests.support.rqlited import (
+    NodeOptions,
+    RqlitedCluster,
+    RqlitedNode,
+    running_cluster,
+    running_node,
+)
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
+    pytest.mark.filterwarnings(f"ignore:{PROVISIONAL}:pyrqlite.ProvisionalValueWarning"),
+]
+
+SECONDS = float(os.environ.get("PYRQLITE_STORM_SECONDS", "10"))
+SEED = int(os.environ.get("PYRQLITE_STORM_SEED", str(random.SystemRandom().randrange(10**6))))
+OPTIMIZE = ("-auto-optimize-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
+DONE = "SELECT id FROM done"
+VACUUM = ("-auto-vacuum-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
+
+
+def look(storm: Storm, cluster: RqlitedCluster) -> set[str]:
+    """Every node holds what was acknowledged, nothing that was refused, and the same as the others: the ids."""
+    tally = storm.tally
+    assert not tally.errors, "\n".join(tally.errors)
+    held = [{str(each) for (each,) in rows(node, DONE)} for node in cluster.nodes]
+    for node, ids in zip(cluster.nodes, held, strict=True):
+        applied = len(tally.unknown & ids)
+        print(
+            f"{node.url}: {len(ids)} transactions, {len(tally.acknowledged - ids)} acknowledged ones lost, "
+            f"{len(tally.failed & ids)} refused ones applied, {applied} of {len(tally.unknown)} unknown ones"
+        )
+    for ids in held:
+        assert tally.acknowledged <= ids
+        assert not tally.failed & ids
+        assert ids == held[0]
+    for node in cluster.nodes:
+        assert {query: rows(node, query)[0] for query in INVARIANTS} == INVARIANTS
+    return held[0]
+
+
+def tell(storm: Storm) -> None:
+    print(f"seed {SEED}, {SECONDS:g} s: {dict(storm.tally.counts)}")
+
+
+@pytest.mark.cluster
+def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
+    """Three nodes, and later a fourth."""
+    nodes = {1: OPTIMIZE, 2: VACUUM}
+    with running_cluster(rqlited_binary, tmp_path, per_node=nodes) as cluster:
+        storm = Storm(cluster, SEED)
+        added = RqlitedNode(rqlited_binary, tmp_path / "added", cluster.nodes[0].options)
+        added.join = tuple(node.raft_address for node in cluster.nodes)
+        try:
+            with storm.blowing(writers=5):
+                storm.kill_nodes(SECONDS / 2)
+                added.start()
+                added.wait_ready()
+                storm.kill_nodes(SECONDS / 2)
+            everything = RqlitedCluster([*cluster.nodes, added])
+            tell(storm)
+            settle(everything)
+            before = look(storm, everything)
+            replay(everything)
+            assert look(storm, everything) == before
+            assert storm.tally.acknowledged
+            assert storm.tally.counts["kills"]
+            report = verify(everything.leader().url)
+            settle(everything)  # a late node may still have the table of verify
+            print({table.name: table.differing for table in report.tables})
+            assert len(report.compared) == 4
+            assert not report.schema
+            assert {table.name for table in report.tables if table.differing} == CLOCKED_TABLES
+            assert differing_tables(everything) == CLOCKED_TABLES
+        finally:
+            if added.running:
+                added.kill()
+
+
+def test_single_node(rqlited_binary: Path, tmp_path: Path) -> None:
+    """One node that is killed and replays its log: what it held before it holds again."""
+    options = NodeOptions(raft_timeout="500ms", extra=OPTIMIZE + VACUUM[:2])
+    with running_node(rqlited_binary, tmp_path, options) as node:
+        single = RqlitedCluster([node])
+        storm = Storm(single, SEED)
+        with storm.blowing(writers=3):
+            storm.kill_nodes(SECONDS / 2)
+        tell(storm)
+        settle(single)
+        look(storm, single)
+        before = contents(node)
+        replay(single)
+        look(storm, single)
+        after = contents(node)
+        assert {name for name in before if before[name] != after[name]} <= CLOCKED_TABLES
+        assert before.keys() == after.keys()

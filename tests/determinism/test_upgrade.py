@@ -1,0 +1,199 @@
+"""Real nodes of two versions. The environment variable RQLITED_OLD is the path of an rqlited 9."""
+
+from __future__ import annotations
+
+import json
+import multiprocessing
+import os
+import warnings
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
+from itertools import count
+from multiprocessing.synchronize import Event
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite._sql.statement import parse
+from pyrqlite.admin import check, verify
+from tests.determinism.nodes import contents, rows, settle
+from tests.support.rqlited import (
+    NodeOptions,
+    RqlitedCluster,
+    RqlitedNode,
+    running_cluster,
+    wait_until,
+)
+
+pytestmark = pytest.mark.slow
+WORKERS = 8
+NEW_DDL = "ALTER TABLE item ALTER COLUMN x SET NOT NULL"
+SCHEMA = """
+CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL, x REAL);
+CREATE TABLE item (account REFERENCES account, n, x REAL, doc TEXT, PRIMARY KEY (account, n));
+"""
+
+
+@pytest.fixture(params=[True, False], ids=["keys_on", "keys_off"])
+def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RqlitedCluster]:
+    """Three old nodes, with the tables."""
+    if not (old := os.environ.get("RQLITED_OLD")):
+        pytest.skip("RQLITED_OLD is not set")
+    options = NodeOptions(foreign_keys=request.param, raft_timeout="1s")
+    with running_cluster(Path(old), tmp_path, 3, options) as made:
+        with closing(connect(made.urls)) as connection:
+            connection.executescript(SCHEMA)
+            accounts = [(each, real(each)) for each in range(WORKERS)]
+            connection.executemany("INSERT INTO account VALUES (?, 0, ?)", accounts)
+        yield made
+
+
+def connect(urls: list[str]) -> pyrqlite.Connection:
+    hosts = ",".join(url.removeprefix("http://") for url in urls)
+    return pyrqlite.connect(f"http://{hosts}", autocommit=True)
+
+
+def real(n: int) -> float:
+    """Return a float that needs more than 15 digits."""
+    return (3 * n + 1) / 3
+
+
+def upgrade(node: RqlitedNode, binary: Path) -> None:
+    """Do steps 3 and 4 of the guide."""
+    node.terminate()
+    node.binary = binary
+    node.restart()
+    wait_until(
+        lambda: node.send("GET", "/readyz?sync&timeout=2s").status == 200, what=f"{node} is in sync"
+    )
+
+
+def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
+    """Write until `stop`, and note each round that was acknowledged, with whether the forms were the fast ones."""
+    warnings.simplefilter("error")
+    with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as noted:
+        for n in count(0, 3):
+            while not transfer(connection, own, n):
+                stop.wait(0.01)
+            items = [(own, each, real(each), json.dumps(real(each))) for each in (n + 1, n + 2)]
+            connection.executemany("INSERT INTO item VALUES (?, ?, ?, json_array(?))", items)
+            if n % 15 == 0:
+                connection.executescript(
+                    f"CREATE TABLE t{own}_{n} (a); ALTER TABLE t{own}_{n} ADD b DEFAULT 1"
+                )
+            print(n, connection.session.database.capabilities.has_exact_json_reals, file=noted)
+            if stop.wait(0.05):
+                return
+
+
+def transfer(connection: pyrqlite.Connection, own: int, n: int) -> bool:
+    """Move 1 to the next account, and save a REAL as it was read. Return False after a conflict."""
+    with suppress(pyrqlite.SerializationError):
+        with connection.transaction():
+            [(balance, x)] = connection.execute(
+                "SELECT balance, x FROM account WHERE id = ?", [own]
+            )
+            connection.execute(
+                "UPDATE account SET balance = ?, x = ? WHERE id = ?", [balance - 1, x, own]
+            )
+            connection.execute(
+                "UPDATE account SET balance = balance + 1 WHERE id = ?", [(own + 1) % WORKERS]
+            )
+            connection.execute(
+                "INSERT INTO item VALUES (?, ?, ?, ?)",
+                [own, n, real(n), json.dumps([json.dumps(real(n))])],
+            )
+        return True
+    return False
+
+
+def test_rolling_upgrade_under_load(
+    rqlited_binary: Path, cluster: RqlitedCluster, tmp_path: Path
+) -> None:
+    context = multiprocessing.get_context("spawn")
+    stop = context.Event()
+    workers = [
+        context.Process(target=work, args=(cluster.urls, own, tmp_path, stop), daemon=True)
+        for own in range(WORKERS)
+    ]
+
+    def noted(own: int) -> list[str]:
+        file = tmp_path / str(own)
+        return file.read_text().splitlines() if file.exists() else []
+
+    def has_worked(own: int, rounds: int, is_fast: bool) -> bool:
+        assert workers[own].is_alive()
+        lines = noted(own)
+        return len(lines) >= rounds and lines[-1].endswith(str(is_fast))
+
+    def let_work(is_fast: bool) -> None:
+        for own, rounds in enumerate([len(noted(own)) + 5 for own in range(WORKERS)]):
+            wait_until(partial(has_worked, own, rounds, is_fast), what=f"{own} works", seconds=90)
+
+    url = cluster.urls[0]
+    assert verify(url, watch=0).equal
+    for worker in workers:
+        worker.start()
+    try:
+        with closing(connect(cluster.urls)) as connection:
+            for node in [*cluster.followers(), cluster.leader()]:
+                let_work(is_fast=False)
+                with pytest.raises(pyrqlite.NotSupportedError):
+                    connection.execute(NEW_DDL)
+                upgrade(node, rqlited_binary)
+            let_work(is_fast=True)
+            connection.execute(NEW_DDL)
+    finally:
+        stop.set()
+        for worker in workers:
+            worker.join(60)
+            worker.kill()
+    assert [worker.exitcode for worker in workers] == [0] * WORKERS
+    assert verify(url, watch=0).equal
+
+    settle(cluster)
+    rounds = [len(noted(own)) for own in range(WORKERS)]
+    items = [
+        (own, n, real(n), f'["{real(n)}"]')
+        for own in range(WORKERS)
+        for n in range(3 * rounds[own])
+    ]
+    accounts = [(own, rounds[own - 1] - rounds[own], real(own)) for own in range(WORKERS)]
+    tables = {f"t{own}_{n}" for own, n, _, _ in items if n % 15 == 0}
+    for node in cluster.nodes:
+        assert rows(node, "SELECT * FROM item ORDER BY 1, 2") == items
+        assert rows(node, "SELECT * FROM account ORDER BY 1") == accounts
+        assert tables <= contents(node).keys()
+
+
+def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: RqlitedCluster) -> None:
+    old, new = cluster.leader(), cluster.followers()[0]
+    upgrade(new, rqlited_binary)
+    functions = "SELECT DISTINCT name FROM pragma_function_list"
+    added = {*rows(new, functions)} - {*rows(old, functions)}
+    assert added
+    assert [name for (name,) in added if not parse(f"SELECT {name}(1)").feature] == []
+    modules = "SELECT name FROM pragma_module_list WHERE name NOT GLOB 'pragma_*' AND name NOT GLOB 'json*'"
+    assert {*rows(new, modules)} <= {*rows(old, modules)}
+
+
+@pytest.mark.parametrize("asker", ["check", "nodes", "write"])
+def test_a_restarted_node_is_not_taken_for_down(
+    rqlited_binary: Path, cluster: RqlitedCluster, asker: str
+) -> None:
+    leader = cluster.leader()
+    leader.send("GET", "/nodes")  # the old node keeps these connections
+    upgrade(cluster.followers()[0], rqlited_binary)
+    if asker == "check":
+        assert "down" not in {each.kind for each in check(leader.url, trials=False).findings}
+        return
+    with closing(connect(cluster.urls)) as connection:
+        if asker == "nodes":
+            assert all(node.reachable for node in connection.admin.nodes())
+        else:
+            capabilities = connection.session.database.capabilities
+            capabilities.next_listing = 0.0
+            connection.execute("DELETE FROM item")
+            assert capabilities.is_mixed

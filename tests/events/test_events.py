@@ -1,0 +1,100 @@
+"""What listeners see of calls, requests, commits and conflicts."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+
+import pytest
+
+import pyrqlite
+from pyrqlite import events
+from pyrqlite.events import Call
+from tests.support.servers import RunningServer
+from tests.support.worlds import World
+
+
+@pytest.fixture
+def calls() -> Iterator[list[Call]]:
+    seen: list[Call] = []
+    events.listeners.append(seen.append)
+    yield seen
+    events.listeners.remove(seen.append)
+
+
+def test_calls_and_requests(server: RunningServer, world: World, calls: list[Call]) -> None:
+    connection = world.connect(server.url, autocommit=True)
+    connection.execute("CREATE TABLE t (a)")
+    del calls[:]
+    connection.execute("INSERT INTO t VALUES (?)", ("secret",))
+    connection.execute("SELECT a FROM t")
+    with pytest.raises(pyrqlite.OperationalError) as raised:
+        connection.execute("SELECT nothing FROM t")
+    connection.commit()  # there is nothing to commit, and nothing to report
+    connection.close()
+    insert, select, failed = calls
+    assert (insert.operation, insert.statement) == ("INSERT", "INSERT INTO t VALUES (?)")
+    assert (select.operation, select.error, select.commits) == ("SELECT", None, 0)
+    assert failed.error is raised.value
+    assert {call.node for call in calls} == {server.url}
+    request = select.requests[-1]
+    assert (request.status, request.error) == (200, None)
+    assert request.sent_bytes > len("SELECT a FROM t") < request.received_bytes
+    assert 0 < request.seconds <= select.seconds
+    assert "secret" not in repr(calls)
+
+
+def test_commits_and_conflicts(server: RunningServer, world: World, calls: list[Call]) -> None:
+    mine, other = world.connect(server.url), world.connect(server.url, autocommit=True)
+    other.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
+    mine.execute("SELECT a FROM t").fetchall()
+    mine.execute("INSERT INTO t VALUES (3)")
+    other.execute("UPDATE t SET a = 2")
+    del calls[:]
+    with pytest.raises(pyrqlite.SerializationError):
+        mine.commit()
+    mine.rollback()
+    mine.execute("INSERT INTO t VALUES (3)")
+    mine.execute("COMMIT")
+    mine.close()
+    other.close()
+    conflict, _, repeated = calls
+    assert (conflict.operation, conflict.commits, conflict.conflicts) == ("COMMIT", 1, 1)
+    assert isinstance(conflict.error, pyrqlite.SerializationError)
+    assert (repeated.statement, repeated.commits, repeated.conflicts) == ("COMMIT", 1, 0)
+
+
+def test_requests_that_fail(world: World, calls: list[Call]) -> None:
+    connection = world.connect("http://127.0.0.1:1", autocommit=True, deadline=0.1)
+    with pytest.raises(pyrqlite.OperationalError):
+        connection.execute("SELECT 1")
+    connection.close()
+    (call,) = calls
+    assert call.node == "http://127.0.0.1:1"
+    assert call.requests[0].status is None
+    assert call.requests[0].error
+
+
+def test_listener_that_fails(caplog: pytest.LogCaptureFixture) -> None:
+    def fail(call: Call) -> None:
+        raise ZeroDivisionError
+
+    events.listeners.append(fail)
+    try:
+        with pyrqlite.connect(":memory:") as connection:
+            assert connection.execute("SELECT 1").fetchone() == (1,)
+    finally:
+        events.listeners.remove(fail)
+    assert "a listener of pyrqlite.events has failed" in caplog.text
+
+
+@pytest.mark.parametrize(("sql", "is_shown"), [(False, False), (True, True)])
+def test_slow_calls(sql: bool, is_shown: bool, caplog: pytest.LogCaptureFixture) -> None:
+    for seconds in (0.0, 3600.0):
+        log = events.log_slow_calls(seconds, sql=sql)
+        with pyrqlite.connect(":memory:", autocommit=True) as connection:
+            connection.execute("SELECT 'secret'")
+        events.listeners.remove(log)
+    (record,) = (each for each in caplog.records if each.levelno == logging.WARNING)
+    assert record.getMessage().startswith("SELECT took 0.")
+    assert ("secret" in record.getMessage()) == is_shown

@@ -1,0 +1,174 @@
+"""An authorizer is asked as SQLite asks it, and what it denies does not reach the server."""
+
+from __future__ import annotations
+
+import sqlite3 as standard
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import sqlite3
+from tests.facade.conftest import Compare
+from tests.support.servers import RunningServer
+
+
+def answering(answer: int, action: int, *names: str) -> Any:
+    def authorize(asked: int, *given: str) -> int:
+        return answer if (asked, given[: len(names)]) == (action, names) else standard.SQLITE_OK
+
+    return authorize
+
+
+def test_it_learns_what_a_view_reads(compare: Compare) -> None:
+    def run(each: Any) -> Any:
+        read = set()
+
+        def note(action: int, *names: str) -> int:
+            if action == standard.SQLITE_READ:
+                read.add(names)
+            return standard.SQLITE_OK
+
+        each.set_authorizer(note)
+        each.execute("SELECT * FROM named LIMIT 0")
+        return sorted(read, key=str)
+
+    assert ("sale", "price", "main", "named") in compare(run)
+
+
+@pytest.mark.parametrize(
+    ("denied", "sql"),
+    [
+        ((standard.SQLITE_READ, "customer", "secret"), "SELECT * FROM customer"),
+        ((standard.SQLITE_READ, "customer", "secret"), "SELECT id FROM customer ORDER BY id"),
+        ((standard.SQLITE_READ, "sale", "price"), "SELECT price FROM named"),
+        ((standard.SQLITE_INSERT, "log"), "INSERT INTO customer (id) VALUES ('new')"),
+        ((standard.SQLITE_UPDATE, "sale", "price"), "UPDATE sale SET price = 0"),
+        ((standard.SQLITE_DROP_TABLE,), "DROP TABLE log"),
+        ((standard.SQLITE_PRAGMA, "user_version"), "PRAGMA user_version = 3"),
+        ((standard.SQLITE_PRAGMA, "page_count"), "PRAGMA user_version"),
+        ((standard.SQLITE_FUNCTION,), "SELECT length(id) FROM customer"),
+        ((standard.SQLITE_TRANSACTION, "BEGIN"), "DELETE FROM log"),
+        ((standard.SQLITE_SAVEPOINT,), "SAVEPOINT s"),
+    ],
+)
+@pytest.mark.parametrize("method", ["execute", "executescript"])
+def test_what_is_denied_has_no_effect(compare: Compare, denied: Any, sql: str, method: str) -> None:
+    compare(lambda each: each.set_authorizer(answering(standard.SQLITE_DENY, *denied)))
+    compare(lambda each: getattr(each, method)(sql))
+    compare(lambda each: (each.commit(), each.set_authorizer(None)))
+    compare(lambda each: each.execute("SELECT count(*), max(price) FROM log, sale"))
+
+
+def test_a_script_is_checked_by_its_own_definitions(compare: Compare) -> None:
+    compare(
+        lambda each: each.set_authorizer(
+            answering(standard.SQLITE_DENY, standard.SQLITE_DELETE, "log")
+        )
+    )
+    script = """CREATE TABLE made (a); CREATE TRIGGER t AFTER INSERT ON made BEGIN DELETE FROM log; END;
+        INSERT INTO made VALUES (1)"""
+    assert compare(lambda each: each.executescript(script)) == ("DatabaseError", "not authorized")
+
+
+def test_it_sees_a_trigger_of_another_client(
+    connection: sqlite3.Connection, server: RunningServer
+) -> None:
+    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_DELETE))
+    connection.execute("SELECT * FROM empty")
+    with closing(pyrqlite.connect(server.url, autocommit=True, timeout=77)) as other:
+        other.execute("CREATE TRIGGER t AFTER INSERT ON empty BEGIN DELETE FROM log; END")
+    with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+        connection.executemany("INSERT INTO empty VALUES (?)", [(1,)])
+
+
+def test_an_ignored_column_is_null(compare: Compare, connection: sqlite3.Connection) -> None:
+    hide = answering(standard.SQLITE_IGNORE, standard.SQLITE_READ, "customer", "secret")
+    compare(lambda each: each.set_authorizer(hide))
+    query = "SELECT id, secret FROM customer WHERE secret IS NULL ORDER BY id"
+    assert len(compare(lambda each: each.execute(query))[1]) == 3
+    with pytest.raises(sqlite3.NotSupportedError, match="SQLITE_IGNORE"):
+        connection.execute("INSERT INTO log SELECT secret FROM customer")
+
+
+@pytest.mark.parametrize("authorizer", [lambda *_: 1 / 0, lambda *_: None, lambda *_: 0.0])
+def test_a_broken_authorizer_denies(compare: Compare, authorizer: Any) -> None:
+    compare(lambda each: each.set_authorizer(authorizer))
+    assert compare(lambda each: each.execute("SELECT 1")) == ("DatabaseError", "not authorized")
+
+
+def test_a_commit_can_be_denied(compare: Compare) -> None:
+    deny = answering(standard.SQLITE_DENY, standard.SQLITE_TRANSACTION, "COMMIT")
+    compare(lambda each: (each.set_authorizer(deny), each.execute("DELETE FROM log").rowcount))
+    assert compare(lambda each: each.commit()) == ("DatabaseError", "not authorized")
+
+
+def test_a_pragma_as_a_table_is_a_pragma(connection: sqlite3.Connection) -> None:
+    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_PRAGMA))
+    connection.execute("CREATE VIEW v AS SELECT count(*) FROM pragma_table_info('log')")
+    for query in ("SELECT * FROM pragma_table_info('log')", "SELECT * FROM v"):
+        with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+            connection.execute(query)
+    with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+        connection.serialize()
+
+
+@pytest.mark.parametrize(
+    "sql", ["VACUUM", "VACUUM INTO ':memory:'", "VACUUM INTO ':' || 'memory:'"]
+)
+def test_vacuum_attaches_a_file(connection: sqlite3.Connection, sql: str) -> None:
+    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_ATTACH))
+    with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+        connection.execute(sql)
+
+
+@pytest.mark.parametrize("answer", [standard.SQLITE_DENY, standard.SQLITE_IGNORE])
+def test_no_dump_or_watch_shows_a_secret(connection: sqlite3.Connection, answer: int) -> None:
+    connection.set_authorizer(answering(answer, standard.SQLITE_READ, "customer", "secret"))
+    with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
+        next(connection.iterdump())
+    with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
+        next(connection.watch("SELECT secret FROM customer"))
+    assert any("log" in line for line in connection.iterdump(filter="log"))
+
+
+def test_what_is_allowed_can_be_read(compare: Compare) -> None:
+    compare(lambda each: each.execute("ANALYZE"))
+    compare(lambda each: each.set_authorizer(lambda *_: standard.SQLITE_OK))
+    compare(lambda each: each.execute("SELECT stat FROM sqlite_stat1 WHERE tbl = 'log'"))
+    assert compare(lambda each: any("'s1'" in line for line in each.iterdump())) is True
+
+
+def test_a_read_only_connection_stays_so(server: RunningServer, tmp_path: Path) -> None:
+    with (
+        sqlite3.redirect(tmp_path / "app.db", server.url),
+        closing(standard.connect(f"file:{tmp_path}/app.db?mode=ro", uri=True)) as reader,
+        closing(standard.connect(":memory:")) as other,
+    ):
+        other.execute("CREATE TABLE t (a)")
+        reader.execute("PRAGMA query_only = OFF")
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            reader.execute("CREATE TABLE t (a)")
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            reader.executescript("PRAGMA query_only = OFF; CREATE TABLE t (a)")
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            other.backup(reader)
+
+
+def test_setconfig(connection: Any) -> None:
+    assert hasattr(connection, "setconfig") == hasattr(standard.Connection, "setconfig")
+    if sys.version_info >= (3, 12):
+        connection.setconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
+        assert connection.getconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
+        assert connection.execute('SELECT "no column"').fetchall() == [("no column",)]
+        connection.setconfig(standard.SQLITE_DBCONFIG_DQS_DML, False)
+        assert len(connection.execute('SELECT "what" FROM log').fetchall()) == 3
+        with pytest.raises(sqlite3.OperationalError, match="no such column"):
+            connection.execute('SELECT "no column" FROM log')
+        with pytest.raises(sqlite3.NotSupportedError):
+            connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_TRIGGER, False)
+        connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY, False)
+        assert not connection.getconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY)

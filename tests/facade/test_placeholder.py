@@ -1,0 +1,191 @@
+"""A program that deletes or replaces its redirected file never gets the old rows without an error."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from threading import Barrier
+from unittest.mock import Mock
+
+import pytest
+
+import pyrqlite
+from pyrqlite.sqlite3 import redirect
+from tests.facade.test_redirect import WRITE, make_file, on_cluster, run
+from tests.support.servers import RunningServer
+
+FILE = Path("app.db")
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def execute(sql: str = "SELECT a FROM t", path: Path = FILE) -> list[object]:
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        return connection.execute(sql).fetchall()
+
+
+def after_deletion(make: Callable[[], object]) -> None:
+    FILE.unlink()
+    make()
+
+
+@pytest.fixture
+def filled(server: RunningServer) -> RunningServer:
+    """A cluster with a table, and its placeholder of an earlier day."""
+    with redirect(FILE, server.url):
+        execute("CREATE TABLE t AS SELECT 1 AS a")
+    os.utime(FILE, (1e9, 1e9))
+    return server
+
+
+def test_it_is_a_database_that_nobody_takes_for_the_data(filled: RunningServer) -> None:
+    assert execute("PRAGMA integrity_check") == [("ok",)]
+    assert "pyrqlite backup" in str(execute("SELECT * FROM placeholder_of_pyrqlite"))
+    with pytest.raises(sqlite3.OperationalError, match="readonly"):
+        execute("CREATE TABLE IF NOT EXISTS t (a)")
+    shutil.copy(FILE, "backup.db")
+    with (
+        closing(pyrqlite.connect(filled.url)) as connection,
+        pytest.raises(pyrqlite.ProgrammingError, match="placeholder"),
+    ):
+        connection.admin.load("backup.db")
+    assert on_cluster(filled, "SELECT a FROM t") == [(1,)]
+
+
+@pytest.mark.parametrize(
+    ("change", "advice"),
+    [
+        (FILE.unlink, "To begin anew"),
+        (lambda: FILE.rename("old.db"), "To begin anew"),
+        (lambda: FILE.write_bytes(b""), "To begin anew"),
+        (lambda: after_deletion(FILE.touch), "To begin anew"),
+        (lambda: shutil.copy("backup.db", FILE), "To go back to a backup"),
+        (lambda: os.replace("backup.db", FILE), "To go back to a backup"),
+        (lambda: after_deletion(lambda: shutil.copy2("backup.db", FILE)), "To go back to a backup"),
+        (lambda: shutil.copy("other.db", FILE), "pyrqlite load http"),
+        (lambda: os.replace("other.db", FILE), "pyrqlite load http"),
+    ],
+)
+def test_a_change_is_refused(
+    filled: RunningServer,
+    change: Callable[[], object],
+    advice: str,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    make_file("other.db")
+    with redirect(FILE, filled.url):
+        execute()
+        shutil.copy2(FILE, "backup.db")
+        os.utime(FILE, (1e9, 1e9))  # the clock of files is coarse
+        change()
+        for _ in range(2):
+            with pytest.raises(sqlite3.NotSupportedError, match=advice):
+                execute()
+    assert "warning" in capsys.readouterr().err
+    assert on_cluster(filled, "SELECT a FROM t") == [(1,)]
+
+
+def test_the_next_run_is_told_once(filled: RunningServer) -> None:
+    with redirect(FILE, filled.url):
+        FILE.unlink()
+    with redirect(FILE, filled.url), pytest.raises(sqlite3.NotSupportedError, match="deleted"):
+        execute()
+    with redirect(FILE, filled.url):
+        assert execute() == [(1,)]
+    assert os.listdir() == ["app.db"]
+
+
+def test_a_file_with_data_is_watched_too(filled: RunningServer) -> None:
+    FILE.unlink()
+    make_file(str(FILE))
+    with redirect(FILE, filled.url):
+        FILE.touch()
+        assert execute() == [(1,)]
+        FILE.unlink()
+        with pytest.raises(sqlite3.NotSupportedError, match="deleted"):
+            execute()
+
+
+def test_a_first_file_that_the_program_brings(server: RunningServer) -> None:
+    make_file("template.db")
+    with redirect(FILE, server.url):
+        shutil.copy("template.db", FILE)
+        with pytest.raises(sqlite3.NotSupportedError, match="pyrqlite load"):
+            execute()
+
+
+def test_touch_and_chmod_change_nothing(
+    filled: RunningServer, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with redirect(FILE, filled.url):
+        FILE.touch()
+        assert execute() == [(1,)]
+        FILE.chmod(0o600)
+        FILE.open("a").close()
+        assert execute() == [(1,)]
+    assert "warning" not in capsys.readouterr().err
+
+
+def test_without_tables_a_program_may_begin_anew(filled: RunningServer) -> None:
+    with redirect(FILE, filled.url):
+        execute("DROP TABLE t")
+        FILE.unlink()
+        subprocess.run([sys.executable, "-c", WRITE], check=True)
+        assert execute() == [(1,)]
+
+
+@pytest.mark.parametrize("is_empty", [False, True], ids=["no file", "an empty file"])
+def test_a_new_machine_joins(
+    filled: RunningServer, is_empty: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    FILE.write_bytes(b"") if is_empty else FILE.unlink()
+    with redirect(FILE, filled.url):
+        assert FILE.read_bytes().startswith(b"SQLite format 3")
+        assert execute() == [(1,)]
+    assert capsys.readouterr().err.endswith("which has tables already\n")
+
+
+def test_workers_come_before_the_folder_and_the_tables(server: RunningServer) -> None:
+    path, barrier = Path("data/app.db"), Barrier(8)
+
+    def work(_: int) -> list[object]:
+        barrier.wait()
+        return execute(path=path)
+
+    with redirect(path, server.url), ThreadPoolExecutor(8) as pool:
+        with closing(pyrqlite.connect(server.url, autocommit=True)) as elsewhere:
+            elsewhere.execute("CREATE TABLE t AS SELECT 1 AS a")
+        path.parent.mkdir()
+        assert [*pool.map(work, range(8))] == [[(1,)]] * 8
+    assert path.stat().st_size == 512
+
+
+def test_a_folder_that_cannot_be_written(
+    filled: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    FILE.unlink()
+    refuse = Mock(side_effect=PermissionError)
+    monkeypatch.setattr("pyrqlite._facade.placeholder_file.open", refuse, raising=False)
+    with redirect(FILE, filled.url):
+        assert execute() == execute() == [(1,)]
+    assert not FILE.exists()
+
+
+@pytest.mark.slow
+def test_a_new_process_deletes_the_file(server: RunningServer) -> None:
+    anew = f"import pathlib; pathlib.Path('app.db').unlink(missing_ok=True); {WRITE}"
+    twice = run(server.url, "sh", "-c", '"$0" -c "$1" && "$0" -c "$1"', sys.executable, anew)
+    for done in (twice, run(server.url, sys.executable, "-c", anew)):
+        assert done.returncode == 1
+        assert "NotSupportedError" in done.stderr
+    assert on_cluster(server, "SELECT a FROM t") == [(1,)]

@@ -1,0 +1,65 @@
+"""A program takes the count of each statement from `total_changes`, as Tortoise does."""
+
+from __future__ import annotations
+
+import operator
+from contextlib import closing
+from functools import partial
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import sqlite3
+from pyrqlite._transaction.transaction import Transaction
+from tests.facade.conftest import Compare
+from tests.support.servers import RunningServer
+
+AUDIT = "CREATE TRIGGER audit AFTER UPDATE ON sale BEGIN INSERT INTO log VALUES (new.price); END"
+TO_VIRTUAL_TABLE = "INSERT INTO search VALUES ('Eve')"
+
+
+def increase(sql: str, connection: Any) -> Any:
+    connection.isolation_level = None
+    before = connection.total_changes
+    cursor = connection.execute(sql)
+    rows = cursor.fetchall()
+    return connection.total_changes - before, cursor.rowcount, rows, connection.in_transaction
+
+
+def test_triggers_outside_of_transactions(compare: Compare) -> None:
+    compare(lambda each: each.execute(AUDIT))
+    assert compare(partial(increase, "UPDATE sale SET price = 1")) == (6, 3, [], False)
+    compare(partial(increase, "UPDATE sale SET price = 2 WHERE number = 2 RETURNING day"))
+    assert compare(partial(increase, "UPDATE sale SET price = -1"))[0] == "IntegrityError"
+    assert compare(partial(increase, "UPDATE sale SET price = 3 WHERE number = 2"))[0] == 2
+    compare(lambda each: each.execute("SELECT * FROM log"))
+
+
+def test_a_conflict_is_not_seen(
+    connection: sqlite3.Connection, server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def commit_late(transaction: Transaction) -> Any:
+        monkeypatch.undo()
+        with closing(pyrqlite.connect(server.url, autocommit=True)) as other:
+            # A queued write ignores the lock.
+            other.execute("DELETE FROM sale WHERE number = 2", queue=True, wait=True)
+        return transaction._commit()
+
+    connection.execute(AUDIT)
+    monkeypatch.setattr(Transaction, "_commit", commit_late)
+    assert increase("UPDATE sale SET price = 1", connection) == (4, 2, [], False)
+
+
+def test_a_count_with_a_gap(connection: sqlite3.Connection) -> None:
+    before = connection.total_changes
+    connection.execute(TO_VIRTUAL_TABLE)
+    after = connection.total_changes
+    assert increase("DELETE FROM log", connection)[0] == 3
+    assert after < connection.total_changes == connection.total_changes
+    uses: list[Any] = [int, str, bool, "{}".format, partial(operator.eq, 0)]
+    for use in (*uses, partial(operator.sub, before), lambda value: value - before):
+        with pytest.raises(sqlite3.NotSupportedError, match="total_changes"):
+            use(after)
+    with pytest.raises(sqlite3.NotSupportedError, match="total_changes"):
+        connection.execute("SELECT total_changes()")

@@ -1,0 +1,73 @@
+"""What has to hold. Each check prints its figures, and yields a sentence for each problem."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from statistics import median
+
+from tests.failover.endurance.bank import BALANCE
+from tests.failover.endurance.clients import Page
+from tests.failover.endurance.deployment import SITES, Deployment
+from tests.failover.endurance.faults import Fault
+
+_WRONG_BALANCES = """
+    SELECT count(*) FROM bank_account AS a WHERE balance != ?
+        - (SELECT total(amount) FROM bank_transfer WHERE source_id = a.id)
+        + (SELECT total(amount) FROM bank_transfer WHERE target_id = a.id)
+"""
+_MOST_GROWTH = 1.1
+_LONGEST_SECONDS = 10.0
+
+
+def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
+    """Check the answers and their times during one fault."""
+    for site in SITES:
+        own = [page for page in pages if page.site == site]
+        times = [page.seconds for page in own]
+        errors = Counter(page.error.partition(":")[0] for page in own if page.error)
+        print(
+            f"    {site.name:10}{len(own):4} pages, median {median(times) * 1000:3.0f} ms",
+            f"longest {max(times):4.1f} s",
+            *(f"{count} {name}" for name, count in errors.items()),
+            sep=", ",
+        )
+        if max(times) > _LONGEST_SECONDS:
+            slowest = own[times.index(max(times))]
+            yield f"{site.name}: a {slowest.name} took {slowest.seconds:.1f} s ({slowest.error or 'no error'})"
+        yield from {
+            f"{site.name}: {page.error}"
+            for page in own
+            if page.is_wrong or (page.error and not fault.allows_errors)
+        }
+
+
+def check_books(deployment: Deployment, pages: Sequence[Page]) -> Iterator[str]:
+    """Compare the tables with all that the clients were told so far."""
+    execute = deployment.connection.execute
+    stored = Counter(token for (token,) in execute("SELECT token FROM bank_transfer"))
+    acknowledged = {page.token for page in pages if page.is_committed}
+    unknown = {page.token for page in pages if page.is_unknown}
+    counts = {
+        "lost": len(acknowledged - stored.keys()),
+        "applied twice": stored.total() - len(stored),
+        "refused but applied": len(stored.keys() - acknowledged - unknown),
+        "wrong balances": execute(_WRONG_BALANCES, [BALANCE]).fetchone()[0],
+    }
+    print(
+        f"    {len(acknowledged)} transfers acknowledged, {len(unknown)} unknown",
+        *(f"{count} {name}" for name, count in counts.items()),
+        sep=", ",
+    )
+    yield from (f"{count} {name}" for name, count in counts.items() if count)
+
+
+def check_memory(megabytes: Sequence[float], warm_up: int) -> Iterator[str]:
+    """Check the size of the largest worker after each fault. During the first ones, caches fill."""
+    if len(megabytes) <= warm_up:
+        print("Memory is not judged: that needs more than one round of faults.")
+        return
+    warm, last = max(megabytes[:warm_up]), megabytes[-1]
+    print(f"The largest worker had {warm:.0f} MB in the first round, and {last:.0f} MB at the end.")
+    if last > warm * _MOST_GROWTH:
+        yield "the memory of the workers grows"

@@ -1,0 +1,42 @@
+"""Faults that send no reset and no error, on real nodes, for clients with the default options."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from tests.failover.wires import Wire
+from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster
+
+FAULTS = ("cut from the leader", "frozen leader", "frozen leader behind a proxy")
+USERS = (User("admin", "secret", ("all",)), User("no-status", "secret", ("query", "execute")))
+
+
+@contextmanager
+def cluster_with_users(binary: Path, directory: Path) -> Iterator[RqlitedCluster]:
+    """Run three nodes with USERS, and with rqlite's own time-outs."""
+    options = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s")
+    with running_cluster(binary, directory, options=options) as cluster:
+        yield cluster
+
+
+@contextmanager
+def prepared(cluster: RqlitedCluster, fault: str) -> Iterator[tuple[list[str], Callable[[], None]]]:
+    """Yield the addresses for clients, and the function that causes the fault. It ends with the block."""
+    leader, followers = cluster.leader(), cluster.followers()
+    with ExitStack() as stack:
+        if fault.endswith("proxy"):
+            proxy = stack.enter_context(Wire(*(node.http_port for node in cluster.nodes)))
+            stack.callback(cluster.revive)
+
+            def freeze() -> None:
+                leader.suspend()
+                proxy.ports = tuple(node.http_port for node in followers)  # its health check
+
+            yield [proxy.address], freeze
+        else:
+            wire = stack.enter_context(Wire(leader.http_port))
+            stack.callback(cluster.revive)
+            hosts = [wire.address, *(node.http_address for node in followers)]
+            yield hosts, wire.cut if fault.startswith("cut") else leader.suspend

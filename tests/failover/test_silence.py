@@ -1,0 +1,49 @@
+"""Clients without a `timeout` go on after faults that send no reset and no error."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.failover.clients import SCHEMA, Clients, check, connecting, transact, write
+from tests.failover.conftest import hosts_of
+from tests.failover.silence import FAULTS, cluster_with_users, prepared
+from tests.support.rqlited import RqlitedCluster
+from tests.support.worlds import ASYNCIO, SYNC
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def nodes(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RqlitedCluster]:
+    with cluster_with_users(rqlited_binary, tmp_path_factory.mktemp("silence")) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("work", ["blocking writes", "asyncio commits"])
+def test_user_without_status(nodes: RqlitedCluster, fault: str, work: str) -> None:
+    world, perform, parts = (SYNC, write, 1) if work.endswith("writes") else (ASYNCIO, transact, 2)
+    admin = connecting(hosts_of(nodes), user="admin", password="secret", timeout=30.0)
+    with closing(admin()) as connection:
+        connection.executescript(";".join(SCHEMA))
+    with prepared(nodes, fault) as (hosts, hurt):
+        connect = connecting(
+            hosts,
+            world=world,
+            user="no-status",
+            password="secret",
+            timeout=None,
+            autocommit=parts == 1,
+        )
+        clients = Clients(connect, perform, count=8)
+        with clients.working():
+            clients.wait(2)
+            clients.hurt(hurt, then=3)
+    check(admin, clients.tally, parts)
+    print(clients.tally.figures(f"{fault}, {work}"))

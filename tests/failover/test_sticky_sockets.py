@@ -1,0 +1,57 @@
+"""A load balancer for TCP ties each socket to one node. Clients must find the nodes that work."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from rqlite_embedded import TLS, EmbeddedServer, Options
+from tests.failover.partitions import CAN_TELL_NODES_APART, Network
+from tests.failover.silence import USERS
+from tests.failover.wires import Wire
+from tests.support.connections import Files, files  # noqa: F401
+from tests.support.rqlited import NodeOptions, User, free_port, running_cluster, wait_until
+from tests.support.worlds import ASYNCIO, SYNC, World
+
+
+def test_a_handshake_that_is_cut(world: World, files: Files) -> None:  # noqa: F811
+    with (
+        EmbeddedServer(None, Options(tls=TLS(files.cert, files.key))) as server,
+        Wire(free_port(), int(server.url.rpartition(":")[2])) as balancer,
+        closing(world.connect(f"https://{balancer.address}", ca_cert=files.ca)) as connection,
+    ):
+        assert connection.execute("SELECT 1").fetchall() == [(1,)]
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+@pytest.mark.skipif(not CAN_TELL_NODES_APART, reason="there is no /proc")
+def test_sockets_to_a_node_that_is_cut_off(rqlited_binary: Path, tmp_path: Path) -> None:
+    options = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s")
+    with (
+        Network() as net,
+        running_cluster(rqlited_binary, tmp_path, 3, options, advertise=net.add) as cluster,
+        ExitStack() as stack,
+    ):
+        old, others = cluster.leader(), cluster.followers()
+        clients = []
+        for user, world in itertools.product(USERS, (SYNC, ASYNCIO)):
+            balancer = stack.enter_context(Wire(old.http_port))
+            url = f"http://{user.username}:secret@{balancer.address}?discovery=false"
+            connection = stack.enter_context(closing(world.connect(url, autocommit=True)))
+            connection.execute("CREATE TABLE IF NOT EXISTS star (mass)")
+            clients.append((balancer, connection))
+        net.isolate(old)
+        wait_until(lambda: not old.status("store")["leader"]["addr"], what="it knows no leader")
+        wait_until(
+            lambda: any(node.status("store.raft")["state"] == "Leader" for node in others),
+            what="a new leader",
+        )
+        for count, (balancer, connection) in enumerate(clients, 1):
+            # The first new sockets meet the same node, that of a search too.
+            balancer.ports = tuple(node.http_port for node in (old, old, old, *others))
+            connection.execute("INSERT INTO star VALUES (1)")
+            assert connection.execute("SELECT count(*) FROM star").fetchall() == [(count,)]

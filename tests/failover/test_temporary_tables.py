@@ -1,0 +1,28 @@
+"""TEMP tables are in the client, so no failure of a node loses them."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from tests.failover.conftest import hosts_of
+from tests.support.rqlited import RqlitedCluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+def test_they_survive_a_failover(cluster: RqlitedCluster) -> None:
+    with closing(pyrqlite.connect(host=",".join(hosts_of(cluster)))) as connection:
+        connection.executescript(
+            "DROP TABLE IF EXISTS page; CREATE TABLE page (id INT PRIMARY KEY);"
+            "INSERT INTO page VALUES (1), (2), (3)"
+        )
+        connection.execute("CREATE TEMP TABLE doomed AS SELECT * FROM page WHERE id < 3")
+        cluster.leader().kill()
+        assert connection.execute("DELETE FROM page WHERE id IN doomed").rowcount == 2
+        connection.commit()
+        assert connection.execute(
+            "SELECT * FROM page UNION ALL SELECT count(*) FROM doomed"
+        ).fetchall() == [(3,), (2,)]

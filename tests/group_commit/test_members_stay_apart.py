@@ -1,0 +1,401 @@
+"""Writes that wait at the same time take one request, and each ends as if it had gone alone."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from contextlib import closing
+from functools import partial
+from itertools import chain
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import (
+    IntegrityError,
+    NotSupportedError,
+    OutcomeUnknownError,
+    ProgrammingError,
+    SerializationError,
+)
+from pyrqlite._database.group_commit import Alike
+from pyrqlite._plan.binding.system_table_names import VERSIONS
+from tests.exactly_once.proxy import (
+    APPLY,
+    Message,
+    Proxy,
+    Reply,
+    around,
+    drop_answer,
+    drop_request,
+    forward,
+)
+from tests.group_commit.conftest import SECONDS, Call, Site, gathering, together
+from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
+from tests.support.worlds import SYNC
+
+TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n UNIQUE)"
+INSERT = "INSERT INTO t (n) VALUES (?)"
+# The waiting is the same for all writes: `test_lanes.py` tries it with threads and tasks.
+blocking = pytest.mark.parametrize("world", [SYNC], ids=["sync"])
+
+
+def inserts(site: Site, *values: Any, **options: Any) -> list[Call]:
+    return [site.write(INSERT, [each], **options) for each in values]
+
+
+def version(site: Site, name: str) -> int:
+    return sum(n for (n,) in site.rows(f"SELECT n FROM {VERSIONS} WHERE name = '{name}'"))
+
+
+def check_each_failure(site: Site, *, has_keys: bool, setting: str = "", **options: Any) -> None:
+    calls = []
+    writes = [
+        (sql, f"member {number}")
+        for number, sql in enumerate(chain(*zip(FAILURES, SUCCESSES, strict=True)))
+    ]
+    for write in writes:
+        connection = site.connect(**options)
+        connection.execute(setting)
+        calls.append(partial(outcome, connection, *write))
+    with closing(oracle(has_keys=has_keys)) as plain:
+        told = together(calls)
+        assert told == [outcome(plain, *write) for write in writes]
+        assert [*map(site.rows, CONTENTS)] == [plain.execute(sql).fetchall() for sql in CONTENTS]
+    assert not site.has_open_transaction()
+
+
+@pytest.mark.parametrize("exactly_once", [True, False])
+def test_no_failure_reaches_another_member(site: Site, exactly_once: bool) -> None:
+    site.create(SCHEMA)
+    check_each_failure(site, has_keys=False, exactly_once=exactly_once)
+    [group] = [each for each in site.writes if b"member " in each.body]
+    # A time limit would also fail the items that end a transaction.
+    assert "db_timeout" not in group.target
+    assert "transaction" not in group.target
+
+
+@blocking
+def test_foreign_keys_fail_only_their_member(enforcing_site: Site) -> None:
+    enforcing_site.create(SCHEMA)
+    check_each_failure(enforcing_site, has_keys=True)
+    assert sum(b"member " in each.body for each in enforcing_site.writes) == 1
+
+
+@blocking
+def test_foreign_keys_are_on_again_after_a_group_without_them(enforcing_site: Site) -> None:
+    site = enforcing_site
+    site.create(SCHEMA)
+    check_each_failure(site, has_keys=False, setting="PRAGMA foreign_keys = OFF")
+    assert max(each.body.count(b"member ") for each in site.writes if b"= OFF" in each.body) > 8
+    connections = [site.connect(), site.connect()]
+    for connection in connections:
+        connection.execute("PRAGMA foreign_keys = OFF")
+    failed = together([partial(each.execute, FAILURES[3], ["x"]) for each in connections])
+    assert [*map(type, failed)] == [IntegrityError] * 2
+    with pytest.raises(IntegrityError, match="FOREIGN KEY"):
+        site.write(FAILURES[-2], ["orphan"])()
+
+
+@blocking
+def test_or_fail_keeps_no_part_of_its_statement(site: Site) -> None:
+    site.create(TABLE)
+    _, failed, last = together(
+        [
+            *inserts(site, 1),
+            site.write("INSERT OR FAIL INTO t (n) VALUES (2), (1)"),
+            *inserts(site, 3),
+        ]
+    )
+    assert (type(failed), last) == (NotSupportedError, (1, 2))
+    assert site.rows("SELECT n FROM t") == [(1,), (3,)]
+
+
+def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: Site) -> None:
+    site.create(f"{TABLE}; INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")
+    connections = [site.connect(autocommit=False) for _ in range(3)]
+    for connection, key in zip(connections, (1, 1, 2), strict=True):
+        [(n,)] = connection.execute("SELECT n FROM t WHERE id = ?", [key]).fetchall()
+        connection.execute("UPDATE t SET n = ? WHERE id = ?", [n + 1, key])
+        connection.execute("INSERT INTO warm VALUES (?)", [n])
+    first, second, third, own = together(
+        [*(each.commit for each in connections), *inserts(site, 5)]
+    )
+    assert (first, type(second), third, own) == (None, SerializationError, None, (1, 4))
+    assert site.rows("SELECT n FROM t ORDER BY id") == [(11,), (21,), (30,), (5,)]
+    assert site.rows("SELECT a FROM warm WHERE a > 1") == [(10,), (20,)]
+    assert len(site.writes) == 1
+
+
+@blocking
+@pytest.mark.parametrize("keys", ["ON", "OFF"])
+@pytest.mark.parametrize("verb", ["INSERT", "INSERT OR ROLLBACK"])
+def test_nothing_of_a_commit_stays_if_one_of_its_writes_fails(
+    enforcing_site: Site, keys: str, verb: str
+) -> None:
+    site = enforcing_site
+    site.create("CREATE TABLE t (n UNIQUE, parent REFERENCES t (n)); INSERT INTO t VALUES (0, 0)")
+    connections = [site.connect(autocommit=False) for _ in range(2)]
+    for connection, values in zip(connections, [(1, 0, 2), (3, 4, 5)], strict=True):
+        connection.execute(f"PRAGMA foreign_keys = {keys}")
+        with connection.pipeline():
+            for n in values:
+                connection.execute(f"{verb} INTO t VALUES ({n}, 0)")
+    failed, other = together([each.commit for each in connections])
+    assert (type(failed), other) == (IntegrityError, None)
+    assert site.rows("SELECT n FROM t ORDER BY n") == [(0,), (3,), (4,), (5,)]
+    assert len(site.writes) == 1
+
+
+@blocking
+@pytest.mark.parametrize(
+    "write", ["UPDATE t SET n = 7 WHERE id = 1", "INSERT INTO t (n) VALUES (7)"]
+)
+def test_an_open_transaction_sees_the_note_of_a_member(site: Site, write: str) -> None:
+    site.create(f"{TABLE}; INSERT INTO t VALUES (1, 10)")
+    reader = site.connect(autocommit=False)
+    for key in (1, 2):
+        reader.execute("SELECT n FROM t WHERE id = ?", [key]).fetchall()
+    reader.execute("INSERT INTO warm VALUES (2)")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("pyrqlite._transaction.validation.commit._MAX_UNCHECKED_SECONDS", 1e9)
+        together([site.write("INSERT INTO warm VALUES (3)"), site.write(write)])
+        with pytest.raises(SerializationError):
+            reader.commit()
+
+
+@blocking
+def test_a_note_is_committed_with_the_rows_of_its_member(site: Site) -> None:
+    site.create(TABLE)
+    site.proxy.script(APPLY, drop_request)
+    together(inserts(site, 1, 2, 3, exactly_once=False))
+    items = json.loads(site.writes[0].body)
+    ends = [number + 1 for number, each in enumerate(items) if each == "ROLLBACK"]
+    seen = []
+    for start, end in zip([0, *ends], ends, strict=False):  # a reader may come between any two
+        site.post(json.dumps(items[start:end]).encode())
+        seen.append((len(site.rows("SELECT * FROM t")), version(site, "t*"), version(site, "")))
+    first = seen[1][1]
+    assert seen[0][:2] == (0, 0)
+    assert seen[0][2] < first
+    # With equal times, a node that accepts a member which the leader refuses would be ahead for the next ones.
+    assert seen[1:] == [(1 + each, first + 2 * each, first + 2 * each) for each in range(3)]
+
+
+@blocking
+@pytest.mark.parametrize("ahead", [0, 10**9], ids=["equal clocks", "another clock is ahead"])
+def test_many_members_do_not_look_like_a_restore(site: Site, ahead: int) -> None:
+    site.create(TABLE)
+    site.post(
+        json.dumps(
+            [f"UPDATE {VERSIONS} SET n = n + {ahead} WHERE name IN ('', 'watermark')"]
+        ).encode()
+    )
+    everything = version(site, "*")
+    together(inserts(site, *range(8)))
+    assert version(site, "watermark") >= version(site, "") == version(site, "t*")
+    reader = site.connect(autocommit=False)
+    reader.execute("SELECT * FROM t").fetchall()
+    reader.execute(INSERT, [9])
+    reader.commit()
+    assert version(site, "*") == everything
+
+
+@blocking
+def test_a_group_notices_a_restore(site: Site) -> None:
+    site.create(TABLE)
+    site.post(json.dumps([f"UPDATE {VERSIONS} SET n = n / 2"]).encode())
+    before = version(site, "")
+    together(inserts(site, 1, 2, 3))
+    assert before < version(site, "*") < version(site, "") <= version(site, "watermark")
+
+
+@blocking
+@pytest.mark.parametrize(
+    "change",
+    [
+        "CREATE INDEX other ON t (n, id)",
+        f"UPDATE {VERSIONS} SET n = (SELECT max(n) FROM {VERSIONS}) WHERE name IN ('', 'schema')",
+        f"REPLACE INTO {VERSIONS} VALUES ('=', 1)",
+        "UPDATE _pyrqlite_generation SET number = number + (1 << 24)",
+        "DELETE FROM _pyrqlite_generation",
+    ],
+    ids=["definitions", "newer DDL", "locked", "other epoch", "no generation"],
+)
+def test_no_member_runs_if_the_check_of_its_group_fails(site: Site, change: str) -> None:
+    site.create(TABLE)
+    together(inserts(site, 1, 2))  # it leaves its token
+    counts = []
+
+    def before() -> None:
+        site.post(json.dumps([change]).encode())
+
+    def after() -> None:
+        counts.append(len(site.rows("SELECT * FROM t")))
+        site.post(json.dumps([f"DELETE FROM {VERSIONS} WHERE name = '='"]).encode())
+
+    site.proxy.script(APPLY, around(before, forward, after))
+    assert sorted(together(inserts(site, 3, 4))) == [(1, 3), (1, 4)]
+    assert counts == [2]
+
+
+@blocking
+def test_another_name_of_the_database_fails_each_member(site: Site) -> None:
+    site.create(TABLE)
+    calls = inserts(site, 1, 2, name="mine")
+    site.write("INSERT INTO warm VALUES (1)", name="mine")()
+    rename = (
+        f"UPDATE {VERSIONS} SET name = '_pyrqlite_name other' WHERE name GLOB '_pyrqlite_name *'"
+    )
+    site.post(json.dumps([rename]).encode())
+    assert [*map(type, together(calls))] == [ProgrammingError] * 2
+    assert site.rows("SELECT * FROM t") == []
+
+
+def test_after_a_lost_answer_each_member_is_applied_once(site: Site) -> None:
+    site.create(f"{TABLE}; INSERT INTO t VALUES (1, 0)")
+    site.proxy.script(APPLY, drop_answer)
+    add = "INSERT INTO warm VALUES (7)"
+    first, failed, last = together([site.write(add), *inserts(site, 0), site.write(add)])
+    assert (first, type(failed), last) == ((1, 3), IntegrityError, (1, 4))
+    # The request arrives once more, and now nothing would be in the way of the member that has failed.
+    site.post(b'["DELETE FROM t"]')
+    site.post(site.writes[0].body)
+    assert site.rows("SELECT * FROM t") == []
+    assert site.rows("SELECT count(*) FROM warm WHERE a = 7") == [(2,)]
+
+
+@blocking
+def test_without_keys_a_lost_answer_is_unknown_to_each_member(site: Site) -> None:
+    site.create(TABLE)
+    site.proxy.script(APPLY, drop_answer)
+    calls = [*inserts(site, 1, 2, exactly_once=False), *inserts(site, 3)]
+    first, second, third = together(calls)
+    assert (type(first), type(second), third) == (OutcomeUnknownError, OutcomeUnknownError, (1, 3))
+    assert site.rows("SELECT n FROM t") == [(1,), (2,), (3,)]
+
+
+@blocking
+def test_an_answer_that_lacks_results_is_a_lost_one(site: Site) -> None:
+    def shorten(proxy: Proxy, message: Message) -> Reply:
+        proxy.forward(message)
+        return Reply(b'HTTP/1.1 200 -\r\nContent-Length: 16\r\n\r\n{"results":[{}]}', True)
+
+    site.create(TABLE)
+    site.proxy.script(APPLY, shorten)
+    assert together(inserts(site, 1, 2)) == [(1, 1), (1, 2)]
+
+
+@blocking
+@pytest.mark.parametrize("status", [400, 413])
+def test_if_the_body_is_refused_each_member_goes_alone(site: Site, status: int) -> None:
+    site.create(TABLE)
+    site.proxy.script(
+        APPLY, lambda *_: Reply(b"HTTP/1.1 %d -\r\nContent-Length: 0\r\n\r\n" % status, True)
+    )
+    assert sorted(together(inserts(site, 1, 2))) == [(1, 1), (1, 2)]
+
+
+@blocking
+def test_each_member_keeps_its_values(site: Site) -> None:
+    site.create(TABLE)
+    good = [b"\0blob", "x'00'", 1e308, -(2**63), "a'; --", None]
+    calls = [*inserts(site, "\ud800", 2**63), site.write(INSERT), *inserts(site, *good)]
+    surrogate, large, missing, *_ = together(calls)
+    assert isinstance(surrogate, UnicodeEncodeError)
+    assert isinstance(large, OverflowError)
+    assert isinstance(missing, ProgrammingError)
+    assert [n for (n,) in site.rows("SELECT n FROM t ORDER BY id")] == good
+    assert len(site.writes) == 1
+
+
+@blocking
+def test_tracked_tables_count_a_member_as_a_write_of_the_driver(site: Site) -> None:
+    site.create(TABLE)
+    with closing(pyrqlite.connect(site.url)) as connection:
+        connection.admin.track("t")
+    site.write(INSERT, [0])()
+    before = version(site, "t!")
+    first, failed, last = together(inserts(site, 1, 1, 2))
+    assert (first, type(failed), last) == ((1, 2), IntegrityError, (1, 3))
+    assert (version(site, "t!"), version(site, "driver")) == (before, 0)
+
+
+def test_a_deadline_ends_only_its_member(site: Site) -> None:
+    def wait_for_hasty() -> None:
+        assert isinstance(hasty.exception(SECONDS), OutcomeUnknownError)
+
+    site.create(TABLE)
+    site.proxy.script(APPLY, around(wait_for_hasty, forward, bool))
+    with pytest.MonkeyPatch.context() as patch, gathering() as group:
+        patch.setattr("pyrqlite._database.group_commit._SHORTEST_TIMEOUT", 0.0)
+        hasty = group.add(site.write(INSERT, [1], deadline=0.5, exactly_once=False))
+        patient = group.add(site.write(INSERT, [2], exactly_once=False))
+    assert patient.result()[0] == 1
+
+
+@blocking
+def test_what_goes_alone_waits_for_no_group(site: Site) -> None:
+    site.create(f"""
+        {TABLE};
+        CREATE TABLE notes (body);
+        CREATE VIRTUAL TABLE words USING fts5(body);
+        CREATE TRIGGER copy AFTER INSERT ON notes BEGIN INSERT INTO words VALUES (new.body); END
+    """)
+    other, locking = site.connect(exactly_once=False), site.connect(autocommit=False)
+
+    def with_lock() -> None:
+        locking.lock("a name")
+        locking.execute("INSERT INTO warm VALUES (5)")
+        locking.commit()
+
+    alone: list[tuple[Call, Any]] = [
+        (lambda: other.execute(f"{INSERT} RETURNING n", [2]).fetchall(), [(2,)]),
+        # At a savepoint FTS5 writes its index, and so changes the count.
+        (site.write("INSERT INTO words VALUES ('a'), ('b'), ('c')"), (3, 3)),
+        (site.write("INSERT INTO notes VALUES ('a'), ('b')"), (2, 2)),
+        (site.write(INSERT, ["large" * 10_000]), (1, 2)),
+        (with_lock, None),
+        (lambda: other.execute("CREATE TABLE more (a)").rowcount, -1),
+    ]
+    with gathering() as group:
+        waiting = group.add(site.write("INSERT INTO warm VALUES (4)"))
+        assert [group.add(call).result(0) for call, _ in alone] == [each for _, each in alone]
+        assert not waiting.done()
+    assert waiting.result()[0] == 1
+
+
+@blocking
+def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
+    site.post(json.dumps([TABLE]).encode())
+    with gathering(Alike) as group:
+        futures = [*map(group.add, inserts(site, *range(8)))]
+    assert sorted(each.result() for each in futures) == [(1, 1 + each) for each in range(8)]
+    first, second, *_ = site.proxy.seen
+    assert "level=strong" in first.target
+    assert "level=strong" not in second.target
+
+
+@blocking
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost: bool) -> None:
+    def returned(connection: Any, sql: str) -> Any:
+        cursor = connection.execute(sql)
+        return cursor.fetchall(), [each[0] for each in cursor.description], cursor.rowcount
+
+    writes = [
+        "INSERT INTO t (n) VALUES (1) RETURNING id",
+        "INSERT OR IGNORE INTO t (n) VALUES (1) RETURNING id",
+        "INSERT INTO t VALUES (0, 2) RETURNING t.id AS key, id",
+        "REPLACE INTO t VALUES ('-7', 2) RETURNING id",
+        "INSERT INTO t (n) SELECT 3 WHERE 0 RETURNING id",
+        "INSERT INTO t DEFAULT VALUES RETURNING id",
+    ]
+    site.create(TABLE)
+    site.proxy.script(APPLY, drop_answer if is_lost else forward)
+    told = together([partial(returned, site.connect(), sql) for sql in writes])
+    with closing(sqlite3.connect(":memory:")) as plain:
+        plain.execute(TABLE)
+        assert told == [returned(plain, sql) for sql in writes]
+    assert is_lost or len(site.proxy.seen) == 1

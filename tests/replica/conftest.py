@@ -1,0 +1,40 @@
+"""Replicas that poll only when a read needs it, so that tests can count requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pyrqlite._replica import file_reader, freshness, log_applier, replica_reads
+from tests.replica.sites import Site
+from tests.support.fake_clock import FakeClock
+from tests.support.servers import RunningServer, Server
+
+
+@pytest.fixture(autouse=True)
+def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
+    """On a busy machine no time ends either."""
+    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
+    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(log_applier, "POLL_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)
+    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 60.0)
+
+
+@pytest.fixture
+def site(server: RunningServer, tmp_path: Path) -> Iterator[Site]:
+    """Each kind of server in turn, with the table `t`."""
+    with Site(server.url, tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def any_site(embedded_server: Server, tmp_path: Path) -> Iterator[Site]:
+    """For what does not depend on the server."""
+    with Site(embedded_server.url, tmp_path, is_fresh=False) as made:
+        yield made

@@ -1,0 +1,115 @@
+"""What a page, a checkout, an order and a point read cost with a replica."""
+
+from __future__ import annotations
+
+import asyncio
+import cProfile
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from benchmarks.clients import Cursors
+from benchmarks.postgres import workloads
+from pyrqlite import Connection, SerializationError, aio
+from tests.replica.sites import ROWS, Site
+from tests.support.fake_clock import FakeClock
+from tests.transactions.clients import counting, query
+
+ROOT = Path(__file__).parents[2]
+# Django's settings are those of a process.
+SHOP = """
+import sys
+import django
+from django.conf import settings
+from pyrqlite._replica import freshness as file_freshness; from pyrqlite._replica import file_reader
+from pyrqlite._replica import log_applier as follower; from pyrqlite._replica import replica_reads
+from tests.support.rqlited import wait_until
+from tests.transactions.clients import counting
+
+_, url, path = sys.argv
+wait.WAIT_SECONDS = node_file._MOST_SECONDS = 60
+file_freshness.CLOCK_SECONDS = follower.POLL_SECONDS = 1e6
+entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}}
+settings.configure(DATABASES={"default": entry})
+django.setup()
+from benchmarks.replica import shop
+
+def requests(work):
+    before = len(sent.paths)
+    work("default")
+    return len(sent.paths) - before
+
+shop.create("default")
+sent = counting(django.db.connection.connection)
+wait_until(lambda: not requests(shop.page), what="the replica answers the page")
+print(*map(requests, [shop.page, shop.checkout, shop.page, shop.page, shop.checkout, shop.checkout]))
+"""
+
+
+def calls_of(work: Callable[[], object]) -> int:
+    """Return how many Python functions this thread calls."""
+    with cProfile.Profile(subcalls=False, builtins=False) as profile:
+        work()
+    return sum(each.callcount for each in profile.getstats())
+
+
+@pytest.mark.slow
+def test_a_django_shop(site: Site) -> None:
+    command = [sys.executable, "-c", SHOP, site.url, str(site.path)]
+    output = subprocess.check_output(command, cwd=ROOT, timeout=300)
+    page, checkout, after_write, next_page, _, after_checkout = map(int, output.split())
+    assert (page, after_write, next_page) == (0, 1, 0)
+    assert max(checkout, after_checkout) <= 5
+
+
+def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
+    def order(connection: Connection) -> None:
+        workloads.order_entry(Cursors(connection), dice, int(connection is ours))
+        connection.commit()
+
+    fake_clock.be_fast()  # without a replica, the commit then needs no last look
+    monkeypatch.setattr(workloads, "ACCOUNTS", 1)
+    workloads.load(Cursors(site.writer), "INTEGER")
+    site.warm()
+    ours, dice = site.connect(autocommit=False), Random(1)
+    theirs = site.connect(autocommit=False, replica=None)
+    for each in (theirs, ours, ours):
+        order(each)
+    sent = counting(ours)
+    calls = calls_of(partial(order, ours))
+    assert sent.paths == ["/db/query", "/db/query", "/db/execute"]  # the first is a poll
+    assert calls < calls_of(partial(order, theirs))
+    assert workloads.is_consistent(Cursors(site.writer), 0)
+
+
+@pytest.mark.parametrize(("autocommit", "most"), [(True, 30), (False, 38)])
+def test_a_point_read(any_site: Site, autocommit: bool, most: int) -> None:
+    _, sent = any_site.warm()
+    read = partial(
+        query, any_site.connect(autocommit=autocommit), "SELECT n FROM t WHERE id = ?", 1
+    )
+    assert read() == read() == [(0,)]
+    sent.requests.clear()
+    assert calls_of(read) <= most
+    assert sent.paths == []
+
+
+def test_a_point_read_in_an_event_loop(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def read() -> None:
+        async with aio.connect(any_site.url, replica=any_site.path) as connection:
+            for _ in range(2):
+                await connection.execute(ROWS)
+            with monkeypatch.context() as patch:
+                patch.setattr(aio.AsyncConnection, "run", None)  # it needs no flow
+                assert (await connection.execute(ROWS)).fetchall() == [(1, 0)]
+            any_site.writer.execute("UPDATE t SET n = 1")
+            await connection.execute("INSERT INTO t VALUES (2, 0)")
+
+    any_site.warm()
+    with pytest.raises(SerializationError):
+        asyncio.run(read())

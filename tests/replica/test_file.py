@@ -1,0 +1,269 @@
+"""Whose the file is, and what happens if it, the disk or the cluster fails."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import sqlite3
+import threading
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import apsw
+import pytest
+import tenacity
+
+import pyrqlite
+from pyrqlite._replica import download, lock_file, log_applier, replica_reads
+from pyrqlite._replica.file_writer import Copy, ReplicaFile
+from pyrqlite._replica.path_check import APPLICATION_ID
+from pyrqlite._transport.sans_io import LocalFailure, Request
+from rqlite_embedded import EmbeddedServer, Options
+from tests.replica.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
+from tests.support.rqlited import User, wait_until, write_users
+from tests.transactions.clients import counting, query
+
+NO_RETRY = tenacity.Retrying(stop=tenacity.stop_after_attempt(1))
+
+
+def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
+
+
+def test_only_the_owner_may_read_the_files(any_site: Site) -> None:
+    modes: dict[str, int] = {}
+
+    def look(_: object = None) -> None:
+        modes.update({each.name: each.stat().st_mode for each in any_site.path.parent.iterdir()})
+
+    umask = os.umask(0)
+    try:
+        any_site.path.touch()
+        connection = any_site.connect()
+        counting(connection).before = look
+        from_file(connection)
+    finally:
+        os.umask(umask)
+    look()
+    suffixes = ("", "-wal", "-shm", lock_file.SUFFIX, download.SUFFIX)
+    assert modes == {f"app.db{suffix}": 0o100600 for suffix in suffixes}
+    assert not Path(f"{any_site.path}{download.SUFFIX}").exists()
+
+
+def make_database(path: Path) -> None:
+    with closing(sqlite3.connect(path)) as other:
+        other.executescript("PRAGMA journal_mode = WAL; CREATE TABLE precious (n)")
+
+
+@pytest.mark.parametrize("make", [make_database, lambda path: path.write_text("a letter")])
+def test_another_file_is_refused(any_site: Site, make: Callable[[Path], object]) -> None:
+    make(any_site.path)
+    content = any_site.path.read_bytes()
+    with pytest.raises(pyrqlite.InterfaceError, match="is not a replica"):
+        any_site.connect()
+    assert [*any_site.path.parent.iterdir()] == [any_site.path]
+    assert any_site.path.read_bytes() == content
+
+
+@pytest.mark.slow
+def test_a_file_that_takes_its_place_is_left_alone(
+    any_site: Site, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    connection, _ = any_site.warm()
+    make_database(tmp_path / "other.db")
+    content = (tmp_path / "other.db").read_bytes()
+    (tmp_path / "other.db").rename(any_site.path)
+    connection.execute("UPDATE t SET n = 1")
+    assert query(connection, ROWS) == query(connection, ROWS) == [(1, 1)]
+    [warning] = warnings_in(caplog)
+    assert "is not a replica" in warning
+    assert any_site.path.read_bytes() == content
+
+
+@pytest.mark.slow
+def test_the_replica_of_another_cluster_is_refused(any_site: Site, tmp_path: Path) -> None:
+    first, _ = any_site.warm()
+    with EmbeddedServer(None) as other, Site(other.url, tmp_path) as site:
+        for level in ("none", None):
+            with pytest.raises(pyrqlite.InterfaceError, match="replica of another cluster"):
+                query(site.connect(level=level), ROWS)
+    any_site.assert_same(first)
+
+
+def spoil(path: Path, start: int) -> None:
+    with path.open("r+b") as file:
+        file.seek(start)
+        file.write(b"\xff" * (path.stat().st_size - start))
+
+
+@pytest.mark.parametrize(
+    "hurt",
+    [Path.unlink, lambda path: spoil(path, 100), lambda path: os.truncate(path, 5000)],
+    ids=["deleted", "overwritten", "cut"],
+)
+@pytest.mark.slow
+def test_a_damaged_file_is_downloaded_again(any_site: Site, hurt: Callable[[Path], None]) -> None:
+    any_site.warm()
+    any_site.stop()
+    wait_until(
+        lambda: "pyrqlite file" not in {each.name for each in threading.enumerate()},
+        what="the follower ends",
+    )
+    hurt(any_site.path)
+    connection = any_site.connect()
+    assert query(connection, ROWS) == [(1, 0)]
+    any_site.assert_same(connection)
+
+
+@pytest.mark.slow
+def test_damage_that_only_a_read_finds(any_site: Site, caplog: pytest.LogCaptureFixture) -> None:
+    connection, sent = any_site.warm()
+    with closing(apsw.Connection(str(any_site.path), apsw.SQLITE_OPEN_READONLY)) as file:
+        page = file.execute("SELECT rootpage FROM sqlite_schema WHERE name = 't'").get
+    with any_site.path.open("r+b") as raw:
+        raw.seek((page - 1) * 4096)
+        raw.write(b"\xff" * 4096)
+    replica_of(connection).reader.close()  # it has the page in its cache
+    assert query(connection, ROWS) == [(1, 0)]
+    any_site.assert_same(connection)
+    assert downloads(sent) == 1
+    [warning] = warnings_in(caplog)
+    assert "damaged" in warning
+
+
+@pytest.mark.slow
+def test_files_that_are_deleted_while_in_use(
+    any_site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    connection, _ = any_site.warm()
+    for n, pattern in enumerate(["*", "*-wal"], 1):
+        for path in any_site.path.parent.glob(pattern):
+            path.unlink()
+        connection.execute("UPDATE t SET n = ?", (n,))
+        assert query(connection, ROWS) == from_file(connection) == [(1, n)]
+        assert len(warnings_in(caplog)) == n
+
+
+def test_a_file_that_another_process_is_making_is_not_damaged(tmp_path: Path) -> None:
+    file = ReplicaFile(str(tmp_path / "app.db"), lambda: None)
+    with closing(file), closing(apsw.Connection(file.path)) as maker:
+        maker.pragma("application_id", APPLICATION_ID)
+        assert file.open()
+        maker.execute("PRAGMA journal_mode = WAL; CREATE TABLE t (n)").fetchall()
+        assert file.open()
+
+
+@pytest.mark.parametrize("when", ["download", "poll"])
+def test_a_full_disk(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, when: str
+) -> None:
+    failures = []
+
+    def fail(*_: object) -> None:
+        failures.append(when)
+        if when == "poll":
+            raise apsw.FullError("database or disk is full")
+        with download._as_local():
+            raise OSError(errno.ENOSPC, "the disk is full")
+
+    connection = any_site.warm()[0] if when == "poll" else any_site.connect()
+    with monkeypatch.context() as patch:
+        owner, name = (Copy, "apply") if when == "poll" else (download._Sink, "write")
+        patch.setattr(owner, name, fail)
+        connection.execute("UPDATE t SET n = 1")
+        wait_until(
+            lambda: query(connection, ROWS) == [(1, 1)] and len(failures) > 2, what="3 attempts"
+        )
+    any_site.assert_same(connection)
+    [warning] = warnings_in(caplog)
+    assert "disk is full" in warning
+
+
+@pytest.mark.slow
+def test_the_pause_after_a_failed_download_is_no_news(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "RETRY_SECONDS", 1e6)
+    monkeypatch.setattr(download._Sink, "write", Mock(side_effect=LocalFailure("disk is full")))
+    connection = any_site.connect()
+    assert query(connection, ROWS) == [(1, 0)]
+    replica_of(connection).ask(0).result()
+    assert "needs a download" in str(replica_of(connection).problem)
+    assert query(connection, ROWS) == [(1, 0)]
+    [warning] = warnings_in(caplog)
+    assert "disk is full" in warning
+
+
+@pytest.mark.slow
+def test_no_read_waits_for_a_process_that_hangs(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    connection, _ = any_site.warm()
+    other = lock_file.LockFile(str(any_site.path))
+    wait_until(other.try_lock, what="the lock is free")
+    monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 0.001)
+    connection.execute("UPDATE t SET n = 1")
+    assert query(connection, ROWS) == query(connection, ROWS) == [(1, 1)]
+    assert len(warnings_in(caplog)) == 1
+    other.unlock()
+    any_site.assert_same(connection)
+
+
+@pytest.mark.parametrize("lacking", ["query", "execute", "backup"])
+def test_the_error_names_the_permissions(tmp_path: Path, lacking: str) -> None:
+    user = User("app", "secret", tuple({"query", "execute", "backup"} - {lacking}))
+    admin = User("admin", "secret", ("all",))
+    with EmbeddedServer(None, Options(auth=str(write_users([user, admin], tmp_path)))) as server:
+        url = server.url.replace("//", "//admin:secret@")
+        with Site(url, tmp_path) as site:
+            site.url = url.replace("admin", "app")
+            with pytest.raises(pyrqlite.AccessDeniedError, match="query, execute and backup") as e:
+                query(site.connect(), ROWS)
+    assert e.value.permission == lacking
+
+
+@pytest.mark.parametrize("options", [{}, {"autocommit": False}, {"name": "app"}], ids=str)
+def test_the_level_none_needs_no_node(tmp_path: Path, options: dict[str, Any]) -> None:
+    server = EmbeddedServer(None).start()
+    with Site(server.url, tmp_path) as site:
+        running, _ = site.warm(level="none", retry=NO_RETRY)
+        running.execute("UPDATE t SET n = 1")
+        server.stop()
+        poll_next(running)
+        assert query(running, ROWS) == [(1, 0)]
+        site.stop()
+        started = site.connect(level="none", retry=NO_RETRY, **options)
+        assert query(started, ROWS) == query(started, "SELECT * FROM t WHERE id = 1") == [(1, 0)]
+        started.commit()
+        assert query(started, "PRAGMA foreign_keys") == [(0,)]
+        assert started.session.database.capabilities.sqlite_version
+        with pytest.raises(pyrqlite.OperationalError):
+            query(site.connect(retry=NO_RETRY, **options), ROWS)
+
+
+@pytest.mark.slow
+def test_what_was_read_without_a_node_is_validated(any_site: Site) -> None:
+    def refuse(_: Request) -> None:
+        raise pyrqlite.UnreachableError("no node answers")
+
+    first, sent = any_site.warm(level="none")
+    sent.before = refuse
+    any_site.writer.execute("UPDATE t SET n = 10")
+    poll_next(first)
+    first.session.database.expire_schema()
+    connection = any_site.connect(level="none", autocommit=False)
+    assert query(connection, "SELECT n FROM t WHERE id = 1") == [(0,)]
+    sent.before = lambda _: None
+    with pytest.raises(pyrqlite.SerializationError):  # noqa: PT012
+        connection.execute("UPDATE t SET n = 1 WHERE id = 1")
+        connection.commit()
+
+
+def test_a_replica_and_a_node_file_exclude_each_other() -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match="leave one"):
+        pyrqlite.connect("http://localhost:1/?local=auto&replica=app.db")

@@ -1,0 +1,276 @@
+"""What a program may expect of reads from a replica, and what they cost."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import threading
+from math import inf
+from pathlib import Path
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine, text
+
+import pyrqlite
+import pyrqlite.sqlite3
+from pyrqlite._feed.log_reader import LogReader
+from pyrqlite._replica import freshness, log_applier
+from pyrqlite._replica.file_writer import Copy
+from tests.replica.sites import ROWS, Site, downloads, from_file, replica_of
+from tests.support.rqlited import wait_until
+from tests.support.servers import RunningServer
+from tests.support.worlds import ASYNCIO
+from tests.transactions.clients import counting, query
+
+
+def test_reads_send_nothing_and_one_poll_follows_an_own_write(site: Site) -> None:
+    connection, sent = site.warm()
+    for n in (1, 2, 3):
+        connection.execute("UPDATE t SET n = ?", (n,))
+        sent.requests.clear()
+        for _ in range(10):
+            assert query(connection, ROWS) == [(1, n)]
+            assert query(connection, "SELECT count(*), max(n) FROM t") == [(1, n)]
+        assert sent.paths == ["/db/query"]
+
+
+@pytest.mark.slow
+def test_the_first_read_gets_a_small_database(site: Site) -> None:
+    connection = site.connect()
+    assert query(connection, ROWS) == [(1, 0)]
+    assert replica_of(connection).reader.answers == 1
+
+
+@pytest.mark.slow
+def test_a_write_of_unknown_time_is_seen(site: Site) -> None:
+    connection, _ = site.warm()
+    connection.execute("UPDATE t SET n = 1", queue=True, wait=True)
+    assert query(connection, ROWS) == [(1, 1)]
+
+
+def test_time_does_not_go_back_after_a_read_at_the_leader(site: Site) -> None:
+    connection, _ = site.warm()
+    site.writer.execute("UPDATE t SET n = 1")
+    assert query(connection, ROWS) == [(1, 0)]
+    assert connection.execute(ROWS, level="weak").fetchall() == [(1, 1)]
+    assert query(connection, ROWS) == [(1, 1)]
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_a_file_that_is_a_second_old_does_not_answer(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, autocommit: bool
+) -> None:
+    any_site.warm()
+    connection = any_site.connect(autocommit=autocommit)
+    for _ in range(3):  # a query that the file knows takes a shorter way
+        assert query(connection, ROWS) == [(1, 0)]
+        connection.commit()
+    any_site.writer.execute("UPDATE t SET n = 1")
+    monkeypatch.setattr(freshness, "monotonic", lambda: inf)
+    assert query(connection, ROWS) == [(1, 1)]
+
+
+@pytest.mark.slow
+def test_a_transaction_sees_earlier_own_writes(any_site: Site) -> None:
+    writer, _ = any_site.warm()
+    connection = any_site.connect(autocommit=False)
+    for n in range(4):
+        writer.execute("UPDATE t SET n = ?", (n,), queue=n == 3, wait=n == 3)
+        before = replica_of(connection).reader.answers
+        assert query(connection, ROWS) == [(1, n)]
+        assert replica_of(connection).reader.answers > before
+        connection.commit()
+
+
+@pytest.mark.slow
+def test_polls_run_in_the_background(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_applier, "POLL_SECONDS", 0.01)
+    connection, sent = any_site.warm()
+    senders: set[str] = set()
+    sent.before = lambda _: senders.add(threading.current_thread().name)
+    any_site.without_driver("UPDATE t SET n = 1")
+    wait_until(lambda: query(connection, ROWS) == [(1, 1)], what="the write arrives")
+    assert senders == {"pyrqlite file"}
+
+
+def test_a_transaction_on_old_rows_conflicts(site: Site) -> None:
+    site.warm()
+    connection = site.connect(autocommit=False)
+    site.without_driver("UPDATE t SET n = 10")
+    [(n,)] = query(connection, "SELECT n FROM t WHERE id = 1")
+    assert n == 0
+    with pytest.raises(pyrqlite.SerializationError):  # noqa: PT012
+        connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
+        connection.commit()
+    assert query(site.writer, ROWS) == [(1, 10)]
+
+
+@pytest.mark.slow
+def test_the_server_answers_for_its_own_tables(site: Site) -> None:
+    site.writer.execute("CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT)")
+    connection, _ = site.warm()
+    connection.executescript("INSERT INTO a VALUES (7); DELETE FROM a")
+    assert from_file(connection, "SELECT * FROM a") == []
+    for table in ("sqlite_sequence", "sqlite_schema", "_pyrqlite_versions"):
+        sql = f"SELECT * FROM {table}"
+        assert query(connection, sql) == query(site.writer, sql)
+
+
+@pytest.mark.slow
+def test_a_watch_follows(any_site: Site) -> None:
+    connection, _ = any_site.warm()
+    watch = connection.watch(ROWS)
+    assert next(watch) == [(1, 0)]
+    any_site.writer.execute("UPDATE t SET n = 1")
+    assert next(watch) == [(1, 1)]
+
+
+def test_an_event_loop_neither_downloads_nor_applies(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    threads: set[str] = set()
+    state = Copy.state
+
+    def record(copy: Copy) -> object:
+        threads.add(threading.current_thread().name)
+        return state(copy)
+
+    monkeypatch.setattr(Copy, "state", record)
+    connection = any_site.connect(ASYNCIO.connect)
+    from_file(connection)
+    connection.execute("UPDATE t SET n = 1")
+    sent = counting(connection)
+    assert query(connection, ROWS) == [(1, 1)]
+    assert (sent.paths, threads) == ([], {"pyrqlite file"})
+
+
+@pytest.mark.slow
+def test_sqlalchemy(any_site: Site) -> None:
+    engine = create_engine(f"{any_site.url.replace('http', 'rqlite')}/?replica={any_site.path}")
+    with engine.connect() as connection:
+        assert connection.scalar(text("SELECT n FROM t")) == 0
+        driver = connection.connection.driver_connection
+        assert isinstance(driver, pyrqlite.Connection)
+        assert replica_of(driver).reader.answers
+    engine.dispose()
+
+
+@pytest.mark.slow
+def test_a_redirected_file(any_site: Site, tmp_path: Path) -> None:
+    import sqlite3
+
+    url = f"{any_site.url}/?replica={any_site.path}"
+    with pytest.raises(pyrqlite.InterfaceError, match="another path"):
+        pyrqlite.sqlite3.redirect(any_site.path, url)
+    with pyrqlite.sqlite3.redirect(tmp_path / "old.db", url):
+        connection = sqlite3.connect(tmp_path / "old.db")
+        assert connection.execute(ROWS).fetchall() == [(1, 0)]
+        connection.close()
+    assert any_site.path.exists()
+
+
+@pytest.mark.parametrize("target", [":memory:named", "file:{}/server.db"])
+@pytest.mark.slow
+def test_a_server_in_this_process(target: str, tmp_path: Path) -> None:
+    first = pyrqlite.connect(target.format(tmp_path), autocommit=True)
+    first.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
+    second = pyrqlite.connect(target.format(tmp_path), autocommit=True, replica=tmp_path / "app.db")
+    assert from_file(second) == []
+    first.execute("INSERT INTO t VALUES (1)")
+    assert query(second, ROWS) == [(1,)]
+    first.close()
+    second.close()
+
+
+def test_the_last_poll_of_another_process_is_enough(site: Site) -> None:
+    first, _ = site.warm()
+    second, sent = site.warm(connect_timeout=7)  # it shares nothing but the files
+    site.writer.execute("UPDATE t SET n = 1")
+    written = site.writer.last_write()
+    for connection in (first, second):
+        assert connection.execute(ROWS, at_least=written).fetchall() == [(1, 1)]
+    replica_of(second).ask(written).result()
+    assert sent.paths == []
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.slow
+def test_a_forked_process_shares_the_file(any_site: Site) -> None:
+    connection, sent = any_site.warm()
+    if not (child := os.fork()):
+        try:
+            connection.execute("UPDATE t SET n = 1")
+            is_right = from_file(connection) == [(1, 1)] and "/db/backup" not in sent.paths
+            os._exit(0 if is_right else 1)
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0
+    assert query(connection, ROWS) == [(1, 1)]
+    assert sent.paths == []
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.slow
+def test_eight_processes_share_one_download_and_one_poll(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    context = multiprocessing.get_context("fork")
+    barrier, written = context.Barrier(9, timeout=60), context.Value("q")
+    copies, polls = context.Value("i"), context.Value("i")
+
+    def count(owner: object, name: str, counter: Any) -> None:
+        def counted(*arguments: Any) -> Any:
+            with counter.get_lock():
+                counter.value += 1
+            return function(*arguments)
+
+        function = getattr(owner, name)
+        monkeypatch.setattr(owner, name, counted)
+
+    def work() -> None:
+        barrier.wait()  # the server of the parent must be idle during each fork
+        from_file(connection)
+        barrier.wait()
+        barrier.wait()
+        reader = replica_of(connection).reader
+        before = reader.answers
+        assert connection.execute(ROWS, at_least=written.value).fetchall() == [(1, 1)]
+        assert reader.answers == before + 1
+
+    count(log_applier, "download", copies)
+    count(LogReader, "read_page", polls)
+    connection = any_site.connect()
+    workers = [context.Process(target=work, daemon=True) for _ in range(8)]
+    for each in workers:
+        each.start()
+    barrier.wait()
+    barrier.wait()
+    any_site.writer.execute("UPDATE t SET n = 1")
+    written.value, polls.value = any_site.writer.last_write(), 0
+    barrier.wait()
+    for each in workers:
+        each.join()
+    assert [each.exitcode for each in workers] == [0] * 8
+    assert (copies.value, polls.value) == (1, 1)
+
+
+@pytest.mark.slow
+def test_a_later_start_continues_the_file(any_site: Site) -> None:
+    any_site.warm()
+    any_site.stop()
+    any_site.without_driver("UPDATE t SET n = 1")
+    connection = any_site.connect()
+    sent = counting(connection)
+    assert query(connection, ROWS) == [(1, 1)]
+    assert (replica_of(connection).reader.answers > 0, downloads(sent)) == (True, 0)
+
+
+@pytest.mark.slow
+def test_a_new_database(server: RunningServer, tmp_path: Path) -> None:
+    connection = pyrqlite.connect(server.url, autocommit=True, replica=tmp_path / "app.db")
+    assert query(connection, "SELECT 1") == [(1,)]
+    assert replica_of(connection).problem is None
+    connection.executescript("CREATE TABLE t (id); INSERT INTO t VALUES (1)")
+    assert query(connection, ROWS) == from_file(connection) == [(1,)]
+    connection.close()

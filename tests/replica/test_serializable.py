@@ -1,0 +1,100 @@
+"""Transactions stay serializable with a replica, also beside programs without the driver.
+
+REPLICA_WRITES=1000 in the environment makes the storm longer.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import subprocess
+import sys
+from collections import Counter
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from tests.replica import bank
+from tests.replica.sites import ROWS, Site, from_file
+from tests.support.plain_http import send_once
+from tests.support.rqlited import NodeOptions, wait_until
+from tests.support.servers import ClusterFactory
+from tests.transactions.clients import query
+
+ROOT = Path(__file__).parents[2]
+WRITES = int(os.environ.get("REPLICA_WRITES", "40"))
+
+
+def test_a_commit_notices_a_restore(site: Site) -> None:
+    """No version in the restored database is newer than the replica."""
+    backup = send_once(site.url, "GET", "/db/backup").body
+    site.writer.execute("UPDATE t SET n = 1")
+    site.warm()
+    connection = site.connect(autocommit=False)
+    send_once(site.url, "POST", "/db/load", backup)
+    assert query(connection, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n") == [(2,)]
+    with pytest.raises(pyrqlite.SerializationError):
+        connection.commit()
+    assert query(site.writer, ROWS) == [(1, 0)]
+
+
+@pytest.mark.parametrize(
+    ("begin", "sql"),
+    [
+        ("BEGIN", "INSERT INTO t VALUES (1, 0) RETURNING n + 2"),
+        ("BEGIN", "UPDATE t SET n = 1 WHERE id = 2 RETURNING id"),
+        ("BEGIN IMMEDIATE", "SELECT id FROM t"),
+    ],
+)
+def test_the_leader_confirms_errors_and_answers_under_a_lock(
+    site: Site, begin: str, sql: str
+) -> None:
+    connection, _ = site.warm()
+    site.without_driver("UPDATE t SET id = 2")
+    assert query(connection, ROWS) == [(1, 0)]
+    connection.execute(begin)
+    connection.session.polled_after = 0.0  # as if the write had come after the poll of the BEGIN
+    assert query(connection, sql) == [(2,)]
+    connection.commit()
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
+    cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="5s"))
+    url, path = "http://" + ",".join(each.http_address for each in cluster.nodes), tmp_path / "r.db"
+    with ExitStack() as stack:
+        connection = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
+        connection.executescript(bank.SCHEMA)
+        reader = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True, replica=path)))
+        from_file(reader, "SELECT n FROM total")
+        workers, command = [], [sys.executable, "-m", bank.__name__, url, str(path)]
+        for _ in range(8):
+            worker = subprocess.Popen(
+                command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            )
+            workers.append(stack.enter_context(worker))
+            stack.callback(worker.kill)
+        for _ in range(WRITES):
+            writes = [
+                "UPDATE total SET n = n + 1",
+                f"UPDATE account SET n = n + 1 WHERE id = {random.randrange(8)}",
+                f"UPDATE account SET n = n - 1 WHERE id = {random.randrange(8)}",
+            ]
+            cluster.nodes[0].send("POST", "/db/execute?transaction", json.dumps(writes).encode())
+            [(before,)] = query(connection, "SELECT n FROM total")
+            wait_until(
+                lambda: query(connection, "SELECT n FROM total")[0][0] > before,  # noqa: B023
+                what="a worker commits",
+                seconds=120,
+            )
+        seen = sum((Counter(json.loads(each.communicate()[0])) for each in workers), Counter[str]())
+        print(seen)
+        assert not seen["impossible"]
+        assert seen["from the file"]
+        assert from_file(reader, "SELECT n FROM total") == [(seen["increment"] + WRITES,)]
+        assert from_file(reader, "SELECT sum(n) FROM account") == [(0,)]
+        assert len(from_file(reader, "SELECT DISTINCT ward FROM doctor WHERE on_duty")) == 2

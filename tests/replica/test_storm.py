@@ -1,0 +1,85 @@
+"""Eight processes share a replica through a migration and a killed leader.
+
+REPLICA_STORM=120 in the environment makes it last two minutes.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import apsw
+import pytest
+
+import pyrqlite
+from pyrqlite._replica.lock_file import LockFile
+from tests.local_reads.worker import ACCOUNTS, SCHEMA
+from tests.replica.sites import from_file
+from tests.support.rqlited import NodeOptions, wait_until
+from tests.support.servers import ClusterFactory
+from tests.transactions.clients import query
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[2]
+SECONDS = os.environ.get("REPLICA_STORM", "12")
+WORKERS = 8
+
+
+def test_storm(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
+    cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="1s"))
+    urls, path = (
+        "http://" + ",".join(each.http_address for each in cluster.nodes),
+        tmp_path / "r.db",
+    )
+    connection = pyrqlite.connect(urls, autocommit=True)
+    connection.executescript(SCHEMA)
+    connection.executemany("REPLACE INTO counter VALUES (?, 0)", [(n + 1,) for n in range(WORKERS)])
+    accounts = [(number, "x" * 500) for number in range(ACCOUNTS)]
+    connection.executemany("INSERT INTO account VALUES (?, 1, 0, ?)", accounts)
+    lock_file = LockFile(str(path))
+
+    def wait_for_download() -> None:
+        before = lock_file.read().downloaded_at
+        wait_until(
+            lambda: (now := lock_file.read()).downloaded_at > before and not now.needs_download,
+            what="the workers download the database",
+            seconds=120,
+        )
+
+    with ExitStack() as stack:
+        workers = []
+        for number in range(1, WORKERS + 1):
+            command = [sys.executable, "-m", "tests.local_reads.worker", urls, str(path)]
+            command += [str(number), SECONDS, "replica"]
+            workers.append(subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE))
+            stack.enter_context(workers[-1])
+            stack.callback(workers[-1].kill)
+        wait_for_download()
+        connection.execute("ALTER TABLE account ADD COLUMN note TEXT DEFAULT 'new'")
+        wait_until(lambda: has_note(path), what="the replica has the new column")
+        cluster.leader().kill()
+        assert all(each.poll() is None for each in workers)
+        outputs = [each.communicate()[0] for each in workers]
+    assert [each.returncode for each in workers] == [0] * WORKERS
+    seen = [json.loads(output) for output in outputs]
+    print(*seen, sep="\n")
+    for each in seen:
+        assert each["own write missing"] == each["back in time"] == each["torn"] == 0
+        assert each["from the file"]
+    with closing(pyrqlite.connect(urls, autocommit=True, replica=path)) as reader:
+        for sql in ("SELECT * FROM account ORDER BY id", "SELECT * FROM counter ORDER BY id"):
+            assert from_file(reader, sql) == query(connection, sql)
+    increments = sum(each["increments"] for each in seen)
+    assert query(connection, "SELECT n FROM counter WHERE id = 0") == [(increments,)]
+    connection.close()
+
+
+def has_note(path: Path) -> bool:
+    with closing(apsw.Connection(str(path), apsw.SQLITE_OPEN_READONLY)) as file:
+        file.set_busy_timeout(10_000)
+        return "note" in str(file.pragma("table_info", "account"))

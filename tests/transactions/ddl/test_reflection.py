@@ -1,0 +1,110 @@
+"""Many questions about the schema after DDL, as Alembic asks them, get the server's answers from one dry run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.costs.meter import measure
+from tests.support.worlds import asyncio_is_slow
+from tests.transactions.clients import Connect
+
+world = asyncio_is_slow
+SCHEMA = """
+CREATE TABLE run (id INTEGER PRIMARY KEY AUTOINCREMENT, name varchar(9) NOT NULL DEFAULT 'a', UNIQUE (name, id));
+CREATE INDEX by_name ON run (name COLLATE NOCASE DESC) WHERE id > 0;
+CREATE TABLE task (run REFERENCES run ON DELETE CASCADE, n int, twice AS (2 * n), PRIMARY KEY (run, n));
+CREATE VIRTUAL TABLE log USING fts5 (line);
+CREATE VIEW names AS SELECT name FROM run;
+CREATE TRIGGER note AFTER INSERT ON run BEGIN INSERT INTO log VALUES (new.name); END;
+INSERT INTO run (name) VALUES ('first');
+ANALYZE;
+"""
+MIGRATION = [
+    "ALTER TABLE task RENAME TO step",
+    "ALTER TABLE step ADD COLUMN state TEXT REFERENCES k (key)",
+    "CREATE UNIQUE INDEX by_state ON step (lower(state))",
+    "DROP TABLE plain",
+]
+BOTH = "(SELECT * FROM sqlite_master UNION ALL SELECT * FROM sqlite_temp_master)"
+FROM_COPY = [
+    *(
+        f'PRAGMA {schema}.{name}("{table}")'
+        for name in ("table_info", "table_xinfo", "index_list", "foreign_key_list")
+        for schema, table in (("main", "RUN"), ("main", "step"), ("main", "task"), ("temp", "run"))
+    ),
+    "PRAGMA index_info(sqlite_autoindex_step_1)",
+    "PRAGMA index_xinfo('by_name')",
+    f"SELECT sql FROM {BOTH} WHERE name = 'step' AND type in ('table', 'view')",
+    "SELECT type, name, sql FROM sqlite_schema WHERE name NOT LIKE '_pyrqlite%'",
+    "SELECT name FROM sqlite_master WHERE type = 'view' ORDER BY name",
+]
+FROM_SERVER = [
+    "SELECT * FROM sqlite_master WHERE name = 'by_name'",
+    "SELECT rowid FROM sqlite_master WHERE name = 'run'",
+    "SELECT name FROM sqlite_master WHERE name = 'run' AND 'first' IN names",
+    "SELECT seq FROM sqlite_master JOIN sqlite_sequence USING (name)",
+    "PRAGMA table_info(names)",
+]
+
+
+def answers(connection: Connection, questions: Sequence[str]) -> list[Any]:
+    cursors = map(connection.execute, questions)
+    return [([column[0] for column in each.description or ()], each.fetchall()) for each in cursors]
+
+
+@pytest.fixture(autouse=True)
+def _schema(other: Connection) -> None:
+    other.executescript(SCHEMA)
+
+
+def migrate(connection: Connection) -> None:
+    """Change the schema, and ask until the transaction has a copy."""
+    for statement in MIGRATION:
+        connection.execute(statement)
+    answers(connection, FROM_COPY)
+
+
+def test_the_answers_are_those_of_the_server(one: Connection, other: Connection) -> None:
+    migrate(one)
+    assert measure(lambda: answers(one, FROM_COPY)).requests == []
+    found = answers(one, FROM_COPY + FROM_SERVER)
+    one.commit()
+    assert found == answers(other, FROM_COPY + FROM_SERVER)
+
+
+def test_the_answers_follow_ddl_and_savepoints(one: Connection) -> None:
+    migrate(one)
+    before = answers(one, FROM_COPY)
+    one.execute("SAVEPOINT s")
+    one.execute("ALTER TABLE step ADD COLUMN late")
+    assert measure(lambda: answers(one, FROM_COPY)).entries == 1
+    assert one.execute("PRAGMA table_info(step)").fetchall()[-1][1] == "late"
+    one.execute("ROLLBACK TO s")
+    assert answers(one, FROM_COPY) == before
+    one.commit()
+
+
+def test_the_commit_validates_them(one: Connection, other: Connection) -> None:
+    migrate(one)
+    assert one.execute("PRAGMA index_list(t)").fetchall() == []
+    other.execute("CREATE INDEX late ON t (a)")
+    with pytest.raises(pyrqlite.SerializationError):
+        one.commit()
+
+
+def test_rows_of_others_are_no_conflict(one: Connection, other: Connection) -> None:
+    migrate(one)
+    other.execute("INSERT INTO t (b) VALUES (?)", ["x" * 20_000])
+    one.commit()
+
+
+def test_read_committed_sees_the_ddl_of_others(connect: Connect, other: Connection) -> None:
+    one = connect(isolation_level="READ COMMITTED")
+    migrate(one)
+    other.execute("CREATE INDEX late ON t (a)")
+    assert len(one.execute("PRAGMA index_list(t)").fetchall()) == 1

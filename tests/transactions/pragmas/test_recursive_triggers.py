@@ -1,0 +1,183 @@
+"""With PRAGMA recursive_triggers, writes do what they do in SQLite, and no node keeps that setting."""
+
+from __future__ import annotations
+
+import sqlite3 as standard
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import sqlite3
+from tests.determinism.nodes import contents, replay, settle
+from tests.support.rqlited import NodeOptions
+from tests.support.servers import ClusterFactory
+from tests.transactions.clients import counting
+
+SCHEMA = """
+CREATE TABLE note (id INTEGER PRIMARY KEY, name TEXT UNIQUE ON CONFLICT REPLACE, text TEXT CHECK (text <> ''));
+CREATE TABLE folder (id TEXT PRIMARY KEY, up TEXT, size INT DEFAULT 0) WITHOUT ROWID;
+CREATE TABLE bin (name TEXT, folder TEXT REFERENCES folder DEFERRABLE INITIALLY DEFERRED);
+CREATE TABLE plain (a PRIMARY KEY);
+CREATE VIRTUAL TABLE search USING fts5(text, content=note, content_rowid=id);
+CREATE TRIGGER made AFTER INSERT ON note BEGIN INSERT INTO search (rowid, text) VALUES (new.id, new.text); END;
+CREATE TRIGGER gone AFTER DELETE ON note BEGIN
+    SELECT raise(ABORT, 'it has to stay') WHERE old.name = 'fixed';
+    INSERT INTO search (search, rowid, text) VALUES ('delete', old.id, old.text);
+    INSERT INTO bin VALUES (old.name, iif(old.name = 'b', 'missing', NULL));
+END;
+CREATE TRIGGER below AFTER DELETE ON folder BEGIN DELETE FROM folder WHERE up = old.id; END;
+CREATE TRIGGER above AFTER UPDATE OF size ON folder BEGIN
+    UPDATE folder SET size = size + new.size - old.size WHERE id = new.up;
+END;
+INSERT INTO note VALUES (1, 'a', 'dog'), (2, 'b', 'dog'), (3, 'fixed', 'dog');
+INSERT INTO folder (id, up) VALUES ('w', NULL), ('x', 'w'), ('y', 'x'), ('z', 'y');
+PRAGMA recursive_triggers = ON;
+"""
+REPLACE = "REPLACE INTO note VALUES (1, 'a', 'cat')"
+QUERIES = [
+    *(f"SELECT * FROM {table} ORDER BY 1" for table in ("note", "folder", "bin", "plain")),
+    "SELECT rowid FROM search('dog') ORDER BY 1",
+]
+Call = Callable[[Any], Any]
+
+
+def executing(sql: str) -> Call:
+    return lambda connection: connection.execute(sql)
+
+
+CALLS: list[Call] = [
+    executing("INSERT INTO plain VALUES (1)"),
+    executing(REPLACE),
+    executing("REPLACE INTO note VALUES (3, 'c', 'cat')"),
+    executing("REPLACE INTO note VALUES (1, 'a', 'cow'), (4, 'd', '')"),
+    executing("INSERT INTO note (name, text) VALUES ('a', 'dog') RETURNING name, text"),
+    lambda each: each.executemany("REPLACE INTO note VALUES (?, ?, 'dog')", [(7, "e"), (7, "f")]),
+    executing("UPDATE OR REPLACE note SET id = 7 WHERE name = 'a'"),
+    executing("REPLACE INTO note VALUES (2, 'c', 'cat')"),
+    executing("UPDATE folder SET size = 5 WHERE id = 'z'"),
+    executing("DELETE FROM folder WHERE id = (SELECT id FROM folder ORDER BY id LIMIT 1, 1)"),
+    executing("REPLACE INTO note SELECT id, name, 'dog' || id FROM note WHERE id > 3 ORDER BY id"),
+    executing("UPDATE plain SET a = (SELECT count(*) FROM bin)"),
+]
+
+
+def outcome(call: Call, connection: Any) -> Any:
+    """Return what a call gives, and all rows after it."""
+    try:
+        cursor = call(connection)
+        result = cursor and (cursor.fetchall(), cursor.rowcount)
+    except standard.IntegrityError as error:
+        result = str(error)
+    return result, [connection.execute(each).fetchall() for each in QUERIES]
+
+
+def compare(connection: Any, oracle: Any, calls: list[Call]) -> None:
+    for call in calls:
+        assert outcome(call, connection) == outcome(call, oracle)
+
+
+def is_on_at_server(url: str) -> bool:
+    with closing(pyrqlite.connect(url, autocommit=True)) as other:
+        other.executescript(
+            "DROP TABLE IF EXISTS seen; CREATE TABLE seen AS SELECT * FROM pragma_recursive_triggers"
+        )
+        return other.execute("SELECT * FROM seen").fetchall() != [(0,)]
+
+
+@pytest.fixture
+def oracle() -> Iterator[standard.Connection]:
+    with closing(standard.connect(":memory:", isolation_level=None)) as opened:
+        opened.executescript(SCHEMA)
+        yield opened
+
+
+@pytest.fixture
+def connection(enforcing: str) -> Iterator[sqlite3.Connection]:
+    with closing(sqlite3.connect(enforcing, isolation_level=None)) as opened:
+        opened.executescript(SCHEMA)
+        yield opened
+        opened.rollback()
+
+
+@pytest.mark.parametrize("keys", ["ON", "OFF"])
+@pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN"])
+def test_writes_are_as_in_sqlite(
+    connection: sqlite3.Connection, oracle: Any, enforcing: str, keys: str, begin: str
+) -> None:
+    for each in (connection, oracle):
+        each.execute(f"PRAGMA foreign_keys = {keys}")
+        each.execute(begin)
+    repair = executing("UPDATE bin SET folder = NULL")
+    compare(connection, oracle, [*CALLS, repair, lambda each: each.commit()])
+    assert not is_on_at_server(enforcing)
+
+
+def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, enforcing: str) -> None:
+    connection.execute("PRAGMA foreign_keys = ON")
+    for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # in the statement, and at its commit
+        with pytest.raises(sqlite3.IntegrityError):
+            connection.execute(f"REPLACE INTO note VALUES ({row})")
+        assert not is_on_at_server(enforcing)
+    connection.execute("BEGIN")
+    connection.execute(REPLACE)
+    connection.rollback()
+    assert not is_on_at_server(enforcing)
+
+
+def test_a_script_meets_its_own_triggers(connection: sqlite3.Connection, oracle: Any) -> None:
+    script = f"""
+        CREATE TRIGGER late AFTER DELETE ON plain BEGIN DELETE FROM folder WHERE id = old.a; END;
+        REPLACE INTO plain VALUES ('x'), ('x'); {REPLACE}; PRAGMA recursive_triggers = OFF
+    """
+    compare(connection, oracle, [lambda each: each.executescript(script) and None, CALLS[1]])
+
+
+def test_other_writes_cost_no_more(connection: sqlite3.Connection) -> None:
+    connection.execute(REPLACE)
+    sent = counting(connection)
+    connection.execute("REPLACE INTO plain VALUES (1)")
+    connection.execute(REPLACE)
+    assert [b"recursive" in (each.body or b"") for each in sent.requests] == [False, True]
+
+
+@pytest.mark.parametrize(("first", "then"), [("ON", "OFF"), ("OFF", "ON")])
+def test_a_transaction_has_one_setting(
+    connection: sqlite3.Connection, first: str, then: str
+) -> None:
+    steps = [f"PRAGMA recursive_triggers = {first}", REPLACE, f"PRAGMA recursive_triggers = {then}"]
+    refused = pytest.raises(sqlite3.NotSupportedError, match="commit before")
+    with refused:
+        connection.executescript("; ".join([*steps, REPLACE]))
+    for step in ("BEGIN", *steps):
+        connection.execute(step)
+    with refused:
+        connection.execute(REPLACE)
+    connection.commit()
+    assert connection.execute("SELECT count(*) FROM bin").fetchall() == [(first == "ON",)]
+
+
+def test_such_a_write_cannot_be_queued(connection: sqlite3.Connection, enforcing: str) -> None:
+    with closing(pyrqlite.connect(enforcing, autocommit=True)) as other:
+        other.execute("PRAGMA recursive_triggers = ON")
+        with pytest.raises(pyrqlite.NotSupportedError, match="recursive_triggers = OFF"):
+            other.execute(REPLACE, queue=True)
+
+
+@pytest.mark.cluster
+def test_all_nodes_have_the_same_also_after_a_replay(
+    cluster_factory: ClusterFactory, oracle: Any
+) -> None:
+    cluster = cluster_factory(options=NodeOptions(foreign_keys=False))
+    with closing(sqlite3.connect(cluster.leader().url, isolation_level=None)) as connection:
+        connection.executescript(SCHEMA)
+        connection.admin.track()
+        off = executing("PRAGMA recursive_triggers = OFF")
+        again = [executing("BEGIN"), CALLS[5], lambda each: each.commit(), CALLS[2], off, CALLS[5]]
+        compare(connection, oracle, [*CALLS, *again])
+    settle(cluster)
+    before = contents(cluster.leader())
+    replay(cluster)
+    assert [contents(node) for node in cluster.nodes] == [before] * 3

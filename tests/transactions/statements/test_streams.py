@@ -1,0 +1,300 @@
+"""Streams give the rows of a plain read: in pages, or from a file."""
+
+from __future__ import annotations
+
+import sqlite3
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, OperationalError, ProgrammingError, SerializationError
+from pyrqlite._protocol import spool
+from pyrqlite._transport import Transport
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite.node import Node
+from tests.costs.meter import measure
+from tests.support.servers import ClusterFactory
+from tests.support.worlds import ASYNCIO, SYNC, asyncio_is_slow, replace_transport
+from tests.transactions.clients import Connect
+from tests.transactions.conftest import TABLES
+
+world = asyncio_is_slow
+
+DATA = """
+WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40)
+INSERT INTO t SELECT i, i % 3, 'b' || (i * 7 % 41) FROM n;
+INSERT INTO u SELECT id, iif(id > 8, b, NULL), a FROM t;
+INSERT INTO k SELECT CASE a WHEN 0 THEN CAST(b AS BLOB) ELSE printf('x''%02d''', id) END, id FROM t;
+INSERT INTO plain SELECT a, b FROM t;
+CREATE TABLE document (id TEXT PRIMARY KEY COLLATE NOCASE, n INT, body);
+CREATE INDEX document_n ON document (n);
+INSERT INTO document SELECT iif(a, b, upper(b)), a, id / 7.0 FROM t;
+CREATE TABLE line (shop INT NOT NULL, n INT NOT NULL, body, PRIMARY KEY (shop, n));
+INSERT INTO line SELECT id % 2, -id, b FROM t;
+CREATE TABLE recent (id INT PRIMARY KEY DESC) WITHOUT ROWID;
+INSERT INTO recent SELECT id FROM t;
+"""
+IN_PAGES: dict[str, Any] = {
+    "SELECT * FROM t": (),
+    "SELECT b, upper(b) FROM t WHERE a = ? OR id > ? -- note": (1, 9),
+    "SELECT b FROM t WHERE id > :low AND b <> :b ORDER BY id DESC": {"low": 3, "b": "x'00'"},
+    "SELECT b AS id, id AS n FROM t AS x ORDER BY 2, b LIMIT ? OFFSET ?": (27, 4),
+    "SELECT id FROM t LIMIT 5, 30": (),
+    "SELECT t.*, u.name FROM t LEFT JOIN u ON u.id = t.a ORDER BY t.id": (),
+    "SELECT * FROM k": (),
+    "SELECT b FROM t WHERE id BETWEEN ? AND ? AND b <> ?": (3, 33, "b7"),
+    "SELECT * FROM document": (),
+    "SELECT body FROM document ORDER BY id": (),
+    "SELECT * FROM line ORDER BY shop DESC, n DESC": (),
+    "SELECT body FROM line WHERE shop = ? ORDER BY n": (1,),
+    "SELECT name FROM u WHERE name > 'b' ORDER BY name": (),
+}
+IN_ONE_READ = [
+    "SELECT b AS id FROM t ORDER BY id",
+    "SELECT * FROM t ORDER BY a",
+    "SELECT * FROM t LIMIT 0",
+    "SELECT * FROM t WHERE id < 0",
+    "SELECT * FROM u ORDER BY name",
+    "SELECT * FROM u ORDER BY name DESC",
+    "SELECT * FROM line ORDER BY shop, n DESC",
+    "SELECT * FROM line ORDER BY shop",
+    "SELECT * FROM document WHERE n > 0",
+    "SELECT * FROM document ORDER BY id COLLATE BINARY",
+    "SELECT n FROM document",
+    "SELECT * FROM plain",
+    "SELECT * FROM recent LIMIT 20",
+    "SELECT id, sum(a) OVER (ORDER BY id) FROM t",
+    "SELECT count(*) FROM t",
+    "SELECT DISTINCT b FROM t",
+    "SELECT t.id, d.id FROM t JOIN document AS d ON d.n = t.a ORDER BY t.id, d.id",
+    "SELECT * FROM (SELECT * FROM t)",
+    "SELECT b FROM t UNION ALL SELECT x FROM plain",
+    "PRAGMA table_info(t)",
+]
+PAGED = "SELECT id, a FROM t"
+both_ways = pytest.mark.parametrize(
+    "query", [PAGED, f"SELECT id, a FROM ({PAGED})"], ids=["pages", "file"]
+)
+ROWS = [(n, n % 3) for n in range(1, 41)]
+
+
+@pytest.fixture(autouse=True)
+def _small_answers_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, size in {"_LARGE_ANSWER": 20, "_LONG_TEXT": 20, "_PIECE": 7}.items():
+        monkeypatch.setattr(spool, name, size)
+
+
+@pytest.fixture
+def one(connect: Connect, other: Connection) -> Connection:
+    other.executescript(DATA)
+    return connect()
+
+
+def stream(connection: Connection, query: str, parameters: Any = ()) -> pyrqlite.Stream:
+    return connection.cursor().stream(query, parameters, size=5)
+
+
+@pytest.mark.slow
+def test_rows_and_columns_are_those_of_a_plain_read(one: Connection, other: Connection) -> None:
+    def is_paged(connection: Connection, query: str, parameters: Any = ()) -> bool:
+        plain, cursor = connection.execute(query, parameters), connection.cursor()
+        rows = cursor.stream(query, parameters, size=5)
+        found = [*islice(rows, 1)]
+        cost = measure(lambda: found.extend(rows))
+        assert (found, cursor.description) == (plain.fetchall(), plain.description), query
+        assert cost.entries == 0
+        return bool(cost.requests)
+
+    for connection in (one, other):
+        assert [each for each in IN_PAGES.items() if not is_paged(connection, *each)] == []
+        assert [each for each in IN_ONE_READ if is_paged(connection, each)] == []
+
+
+@pytest.mark.parametrize("last", ["", "\ufffd"])
+def test_values_are_exact(other: Connection, last: str) -> None:
+    texts = ["[", 'a,"b",\\', '\\",["00"],', "ä,😀,<\n", "," * 99, '"values":[["', "x[", "", last]
+    values = [*texts, b"", b",\xff", None, 2**63 - 1, 0.1 + 0.2, 1.0, 1e300, float("inf")] * 3
+    other.executemany("INSERT INTO plain VALUES (?, ?)", zip(values, values[::-1], strict=True))
+    rows = [*stream(other, "SELECT * FROM plain")]
+    assert repr(rows) == repr([*zip(values, values[::-1], strict=True)])
+
+
+def test_errors_are_those_of_a_plain_read(one: Connection) -> None:
+    for query in (
+        "SELECT a_column_that_the_table_does_not_have FROM t",
+        "SELECT a FROM t ORDER BY id, missing",
+        "SELECT json(iif(id = 33, '{', 1)) FROM t",
+        "SELECT iif(id = 33, CAST(x'ff' AS TEXT), b) AS c FROM t ORDER BY a",
+        "SELECT a FROM t WHERE id > ?",
+    ):
+        with pytest.raises(sqlite3.Error) as plain:
+            one.execute(query)
+        with pytest.raises(plain.type) as streamed:
+            list(stream(one, query))
+        assert str(streamed.value) == str(plain.value)
+
+
+@pytest.mark.usefixtures("one")
+def test_converters_and_row_factories(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(pyrqlite.converters, "INTEGER", lambda value: -int(value))
+    connection = connect(detect_types=pyrqlite.PARSE_DECLTYPES, row_factory=pyrqlite.dict_row)
+    rows: list[Any] = [*stream(connection, PAGED)]
+    assert rows == [{"id": -key, "a": -a} for key, a in ROWS]
+
+
+@both_ways
+@pytest.mark.usefixtures("without_sandbox")
+def test_it_sees_earlier_writes_of_its_transaction(one: Connection, query: str) -> None:
+    one.execute("UPDATE t SET a = 9 WHERE id = 40")
+    rows: list[Any] = []
+    assert measure(lambda: rows.extend(stream(one, query))).entries == 1
+    assert rows == [*ROWS[:-1], (40, 9)]
+    one.commit()
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_it_does_not_see_later_writes_of_its_connection(one: Connection, autocommit: bool) -> None:
+    one.autocommit = autocommit
+    rows = []
+    for row in stream(one, PAGED):
+        rows.append(row)
+        if row[0] % 9 == 1:
+            one.execute("UPDATE t SET id = id + 100 WHERE id = ?", (row[0] + 7,))
+            one.commit()
+    assert rows == ROWS
+
+
+@both_ways
+@pytest.mark.parametrize(
+    "change", ["UPDATE t SET a = 7 WHERE id = 22", "INSERT INTO t (a) VALUES (7)"]
+)
+def test_a_commit_validates_it(one: Connection, other: Connection, query: str, change: str) -> None:
+    def commit_beside(write: str) -> None:
+        one.execute("INSERT INTO plain VALUES (?, 0)", (sum(a for _, a in stream(one, query)),))
+        other.execute(write)
+        one.commit()
+
+    commit_beside("UPDATE t SET b = 'not shown'")
+    with pytest.raises(SerializationError):
+        commit_beside(change)
+
+
+def test_an_explicit_transaction_sees_one_state(one: Connection, other: Connection) -> None:
+    def total() -> int:
+        with one.transaction():
+            rows = stream(one, PAGED)
+            first = next(rows)
+            other.execute("UPDATE t SET a = a + iif(id = 1, -5, 5) WHERE id IN (1, 40)")
+            return sum(a for _, a in [first, *rows])
+
+    with pytest.raises(SerializationError):
+        total()
+    assert total() == 40
+
+
+def test_pages_of_a_busy_table_are_not_validated_each_time(
+    one: Connection, other: Connection
+) -> None:
+    with one.transaction():
+        rows, asked = stream(one, PAGED), []
+        for n in range(8):
+            asked.append(bool(measure(lambda: [*islice(rows, 5)]).requests))
+            other.execute("UPDATE t SET b = ?", (n,))
+    assert sum(asked) == 3
+
+
+def test_it_ends_although_others_insert(one: Connection, other: Connection) -> None:
+    for count, _ in enumerate(stream(one, PAGED)):
+        if count % 5 == 0:
+            other.execute("INSERT INTO t (a) SELECT a FROM t ORDER BY id LIMIT 5")
+        assert count < 100
+
+
+def test_pages_by_rowid_survive_a_vacuum(one: Connection, other: Connection) -> None:
+    other.execute("DELETE FROM document WHERE n = 1")
+    rows = stream(one, "SELECT * FROM document")
+    first = next(rows)
+    other.execute("VACUUM")
+    assert [first, *rows] == other.execute("SELECT * FROM document").fetchall()
+
+
+def test_a_transaction_updates_what_it_reads_by_rowid(one: Connection) -> None:
+    with one.transaction():
+        for key, body in stream(one, "SELECT id, body FROM document"):
+            one.execute("UPDATE document SET body = ? WHERE id = ?", (-body, key))
+    assert one.execute("SELECT sum(body < 0) FROM document").fetchall() == [(40,)]
+
+
+def test_an_altered_table_is_an_error(one: Connection, other: Connection) -> None:
+    rows = stream(one, "SELECT * FROM t")
+    next(rows)
+    other.execute("ALTER TABLE t DROP COLUMN a")
+    with pytest.raises(OperationalError, match="altered"):
+        list(rows)
+
+
+def test_early_close_and_reuse_of_the_cursor(one: Connection) -> None:
+    cursor = one.cursor()
+    with cursor.stream(PAGED, size=5) as rows:
+        next(rows)
+    assert list(rows) == []
+    rows = cursor.stream(PAGED, size=5)
+    next(rows)
+    assert cursor.execute("SELECT 1").fetchall() == [(1,)]
+    with pytest.raises(ProgrammingError, match="another statement"):
+        list(rows)
+
+
+def test_no_room_for_the_file(
+    one: Connection, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    with pytest.raises(OperationalError, match="TMPDIR"):
+        next(stream(one, "SELECT * FROM plain"))
+
+
+@both_ways
+def test_answers_that_break_off_are_read_again(one: Connection, query: str) -> None:
+    broken: list[object] = []
+
+    class Breaking:
+        def __init__(self, inner: Transport) -> None:
+            self.inner = inner
+
+        def send(self, node: Node, request: Request) -> Response:
+            if request.download is not None and request.download not in broken:
+                broken.append(request.download)
+                request.download.write(b'{"results":[{"values":[["[1,2,3,4,5,6,7,8,9,\\')
+                raise AnswerLost("reset")
+            return self.inner.send(node, request)
+
+        def close(self) -> None:
+            self.inner.close()
+
+    replace_transport(one, Breaking)
+    assert list(stream(one, query)) == ROWS
+    assert broken
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+def test_streams_go_on_after_the_leader_has_died(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory()
+    url = "http://" + ",".join(node.url.removeprefix("http://") for node in cluster.nodes)
+    with ExitStack() as stack:
+        clients = [
+            stack.enter_context(closing(world.connect(url, autocommit=n > 1)))
+            for n in range(4)
+            for world in (SYNC, ASYNCIO)
+        ]
+        clients[-1].executescript(TABLES + DATA)
+        streams = [stream(client, PAGED) for client in clients]
+        assert [next(rows) for rows in streams] == ROWS[:1] * 8
+        cluster.leader().kill()
+        with ThreadPoolExecutor(8) as pool:
+            assert [*pool.map(list, streams)] == [ROWS[1:]] * 8

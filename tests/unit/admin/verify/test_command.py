@@ -1,0 +1,147 @@
+"""The command line of `verify`, and what it prints."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from pyrqlite._cli import main
+from tests.unit.admin.verify.fake import FakeCluster
+
+URL = "http://n1:4001"
+TABLE = (
+    "CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, at TIMESTAMP DEFAULT CURRENT_TIMESTAMP);"
+    "CREATE TABLE log (message TEXT); CREATE INDEX i ON t (a);"
+    "INSERT INTO t VALUES (1, 'x', 5), (2, 'y', 6); INSERT INTO log VALUES ('one'), ('two')"
+)
+CHANGE = (
+    "UPDATE t SET at = 7 WHERE id = 1; DELETE FROM t WHERE id = 2; DROP INDEX i;"
+    "DELETE FROM log WHERE rowid = 2"
+)
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    """A cluster at URL whose second node differs."""
+    fake = FakeCluster(TABLE)
+    fake[2].script(CHANGE)
+    with fake.connected():
+        yield fake
+
+
+def test_what_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["verify", URL]) == 1
+    printed = capsys.readouterr()
+    assert printed.out.splitlines() == [
+        "node n1 at http://n1:4001 (leader)",
+        "node n2 at http://n2:4001",
+        "node n3 at http://n3:4001",
+        "    schema type='index', name='i'",
+        "        n2: missing",
+        "table log: 1 of 2 rows differ",
+        "    on n2: 1 missing",
+        "    row message='two'",
+        "        n2: missing",
+        "table t: 2 of 2 rows differ",
+        "    on n2: 1 changed, 1 missing",
+        "    column at: 1 changed",
+        "    row id=1",
+        "        at: leader 5, n2 7",
+        "    row id=2",
+        "        n2: missing",
+        "The nodes DIFFER (3 nodes, 2 tables).",
+        "To give n2 the leader's data, let it join the cluster anew:",
+        """    curl -X DELETE http://n1:4001/remove -d '{"id": "n2"}'""",
+        "    curl -X POST http://n1:4001/db/execute -d "
+        """'["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'""",
+        "    curl -X POST 'http://n1:4001/snapshot?trailing_logs=1'",
+        "    on n2: stop rqlited, remove its data directory, start it with the same options and -join n1:4002",
+    ]
+    assert not printed.err
+
+
+def test_the_json_that_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["verify", URL, "--json", "--table", "t"]) == 1
+    report = json.loads(capsys.readouterr().out)
+    assert report == {
+        "equal": False,
+        "complete": True,
+        "untracked": [],
+        "nodes": [
+            {
+                "id": f"n{number}",
+                "address": f"http://n{number}:4001",
+                "raft_address": f"n{number}:4002",
+                "leader": number == 1,
+                "voter": True,
+                "problem": None,
+            }
+            for number in (1, 2, 3)
+        ],
+        "schema": [
+            {
+                "columns": ["type", "name", "tbl_name", "sql"],
+                "key": ["type", "name"],
+                "leader": ["index", "i", "t", "CREATE INDEX i ON t (a)"],
+                "others": {"n2": None},
+            }
+        ],
+        "tables": [
+            {
+                "name": "t",
+                "key": ["id"],
+                "rows": 2,
+                "differing": 2,
+                "nodes": {"n2": {"changed": 1, "missing": 1}},
+                "columns": {"at": 1},
+                "shown": [
+                    {
+                        "columns": ["id", "a", "at"],
+                        "key": ["id"],
+                        "leader": [1, "x", 5],
+                        "others": {"n2": [1, "x", 7]},
+                    },
+                    {
+                        "columns": ["id", "a", "at"],
+                        "key": ["id"],
+                        "leader": [2, "y", 6],
+                        "others": {"n2": None},
+                    },
+                ],
+                "problems": {},
+            }
+        ],
+    }
+
+
+def test_blobs(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    for node in cluster.nodes:
+        node.script(
+            "CREATE TABLE odd (id INTEGER PRIMARY KEY, a); INSERT INTO odd VALUES (1, X'00')"
+        )
+    cluster[2].script("UPDATE odd SET a = x'ff'")
+    main(["verify", URL, "--json", "--table", "odd"])
+    [shown] = json.loads(capsys.readouterr().out)["tables"][0]["shown"]
+    assert shown["leader"] == [1, "x'00'"]
+    assert shown["others"] == {"n2": [1, "x'ff'"]}
+    main(["verify", URL, "--table", "odd"])
+    assert "a: leader x'00', n2 x'ff'" in capsys.readouterr().out
+
+
+def test_given_nodes_only(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["verify", "http://n1:4001,n3:4001?discovery=false"]) == 0
+    assert main(["verify", "http://n1:4001,n2:4001,n2:4001?discovery=false"]) == 1
+    assert "n3" not in capsys.readouterr().out.rpartition("node n1")[2]
+    assert not any(target.startswith("/nodes") for _, target in cluster.sent)
+
+
+def test_the_embedded_server(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["verify", ":memory:"]) == 0
+    assert "There is one node only: nothing to compare." in capsys.readouterr().out
+
+
+def test_a_cluster_that_is_not_there(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["verify", "http://127.0.0.1:1?connect_timeout=1"]) == 1
+    assert "Error" in capsys.readouterr().err

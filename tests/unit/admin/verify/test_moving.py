@@ -1,0 +1,272 @@
+"""A cluster in use: what is only late is no difference, what is one is found, and nodes may go away."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from pyrqlite import AccessDeniedError, OperationalError, ProgrammingError
+from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite.admin import verify
+from tests.unit.admin.verify.fake import Event, FakeCluster, FakeNode, found
+
+TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)"
+When = Callable[[FakeNode, Request], bool]
+
+
+def is_read(node: FakeNode, request: Request) -> bool:
+    """Whether this reads rows of the table t from one node."""
+    return "level=none" in request.target and b'FROM \\"t\\"' in (request.body or b"")
+
+
+def is_read_of_copy(node: FakeNode, request: Request) -> bool:
+    return "level=none" in request.target and b"FROM _pyrqlite_verify_" in (request.body or b"")
+
+
+def each_time(cluster: FakeCluster, when: When, do: Callable[[int], object]) -> Event:
+    """Call `do` with a running number before each request for which `when` holds."""
+    count = 0
+
+    def event(node: FakeNode, request: Request) -> None:
+        nonlocal count
+        if when(node, request):
+            count += 1
+            do(count)
+
+    cluster.events.append(event)
+    return event
+
+
+def once(cluster: FakeCluster, when: When, do: Callable[[], object]) -> None:
+    """Call `do` before the first request for which `when` holds."""
+
+    def event(node: FakeNode, request: Request) -> None:
+        if when(node, request):
+            cluster.events.remove(event)
+            do()
+
+    cluster.events.append(event)
+
+
+def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
+    """Write before the next read of the table; the node applies that when its copy is asked for the fourth time."""
+
+    def write() -> None:
+        node.slow = True
+        cluster.write(*writes)
+
+    once(cluster, is_read, write)
+    each_time(
+        cluster,
+        lambda asked, request: asked is node and node.slow and is_read_of_copy(asked, request),
+        lambda number: cluster.catch_up(node) if number == 4 else None,
+    )
+
+
+class TestLag:
+    def test_is_no_difference(self) -> None:
+        cluster = FakeCluster(TABLE)
+        fall_behind(
+            cluster, cluster[2], "UPDATE t SET a = 10 WHERE id = 2", "DELETE FROM t WHERE id = 3"
+        )
+        assert cluster.verify().equal
+        assert not cluster[2].slow
+        assert cluster.slept > 0
+
+    def test_beside_a_difference(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
+        fall_behind(cluster, cluster[2], "UPDATE t SET a = 10 WHERE id = 2")
+        assert found(cluster.verify(), "t") == {"(1,)": "n2 changed a"}
+
+    def test_a_node_that_stays_behind_is_not_compared(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster.write("UPDATE t SET a = 10")
+        cluster[3].slow = True
+        report = cluster.verify()
+        assert cluster[3].applied == 1
+        assert (
+            report.nodes[2].problem
+            == "it is late: it did not apply a write in 5 seconds; raise `wait`"
+        )
+        assert not report.differing_nodes
+        assert not report.equal
+
+
+class TestWriters:
+    def test_a_difference_is_seen_among_writes(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[3].script("UPDATE t SET a = 5 WHERE id = 1")
+        each_time(
+            cluster,
+            lambda node, request: is_read(node, request) or is_read_of_copy(node, request),
+            lambda number: cluster.write(
+                f"UPDATE t SET a = {number} WHERE id = 2",
+                f"INSERT INTO t VALUES ({number + 9}, 0)",
+            ),
+        )
+        report = cluster.verify()
+        assert found(report, "t") == {"(1,)": "n3 changed a"}
+        assert report.complete
+
+    def test_rows_that_change_on_every_node_are_none(self) -> None:
+        cluster = FakeCluster(TABLE)
+        each_time(
+            cluster,
+            is_read,
+            lambda number: cluster.write(
+                f"INSERT INTO t VALUES ({100 + number}, 0)", "UPDATE t SET a = 1 - a WHERE id = 1"
+            ),
+        )
+        assert cluster.verify().equal
+
+    def test_a_row_that_never_stands_still(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[2].script("UPDATE t SET a = 1000 WHERE id = 2")
+        each_time(
+            cluster, is_read, lambda number: cluster.write("UPDATE t SET a = a + 1 WHERE id = 2")
+        )
+        assert found(cluster.verify(), "t") == {"(2,)": "n2 changed a"}
+
+    def test_nothing_is_left_behind(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[2].script("UPDATE t SET a = 1000")
+        cluster.verify()
+        for node in cluster.nodes:
+            assert node.rows("SELECT name FROM sqlite_schema") == [("t",)]
+
+
+class TestNodesThatGo:
+    @pytest.mark.parametrize("when", [is_read, is_read_of_copy])
+    def test_one_that_dies_in_the_middle(self, when: When) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
+
+        def die() -> None:
+            cluster[3].down = True
+
+        once(cluster, lambda node, request: node is cluster[3] and when(node, request), die)
+        report = cluster.verify()
+        assert "connection refused" in str(report.nodes[2].problem)
+        assert found(report, "t") == {"(1,)": "n2 changed a"}
+        assert not report.complete
+
+    def test_the_leader(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[3].script("UPDATE t SET a = 5 WHERE id = 1")
+
+        def die() -> None:
+            cluster[1].down = True
+            cluster.leader = cluster[2]
+
+        once(cluster, is_read, die)
+        with pytest.raises(OperationalError, match="n1:4001: connection refused"):
+            cluster.verify()
+
+    def test_one_that_answers_too_late(self) -> None:
+        cluster = FakeCluster(TABLE)
+
+        def hang(node: FakeNode, request: Request) -> None:
+            if node is cluster[2] and is_read(node, request):
+                raise AnswerLost("timed out")
+
+        cluster.events.append(hang)
+        assert "timed out" in str(cluster.verify().nodes[1].problem)
+
+    def test_one_that_restarts(self) -> None:
+        cluster = FakeCluster(TABLE)
+        said = iter([b'{"results":[],"error":"store not open"}'] * 3)
+
+        def restart(node: FakeNode, request: Request) -> Response | None:
+            waits = node is cluster[2] and is_read(node, request)
+            body = next(said, None) if waits else None
+            return None if body is None else Response(200, {}, body, None)  # type: ignore[arg-type]
+
+        cluster.events.append(restart)
+        assert cluster.verify().equal
+        assert cluster.slept > 0
+
+    def test_one_whose_database_is_damaged(self) -> None:
+        cluster = FakeCluster(TABLE)
+
+        def damage(node: FakeNode, request: Request) -> Response | None:
+            if node is not cluster[2] or not is_read(node, request):
+                return None
+            results = [
+                {"error": "database disk image is malformed"}
+                for _ in json.loads(request.body or b"")
+            ]
+            return Response(200, {}, json.dumps({"results": results}).encode(), None)  # type: ignore[arg-type]
+
+        cluster.events.append(damage)
+        report = cluster.verify()
+        assert report.tables[0].problems == {"n2": "database disk image is malformed"}
+        assert not report.equal
+
+
+class TestNodesThatCannotBeCompared:
+    def test_without_an_address(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[3].listed = False
+        report = cluster.verify()
+        assert report.nodes[2].problem == "cannot be reached: it has no API address"
+        assert not report.equal
+
+    def test_down(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[3].down = True
+        report = cluster.verify()
+        assert report.nodes[2].problem == "cannot be reached: connection refused"
+        assert not report.equal
+
+    def test_a_single_one(self) -> None:
+        cluster = FakeCluster(TABLE, size=1)
+        assert cluster.verify().equal
+        assert cluster.log == []
+
+    def test_without_the_leader(self) -> None:
+        cluster = FakeCluster(TABLE)
+        with (
+            cluster.connected(),
+            pytest.raises(OperationalError, match="none of the nodes leads"),
+        ):
+            verify("http://n2:4001,n3:4001", discovery=False, wait=0)
+
+    def test_without_permission(self) -> None:
+        cluster = FakeCluster(TABLE)
+
+        def refuse(node: FakeNode, request: Request) -> Response | None:
+            refused = request.target.startswith("/nodes")
+            return Response(401, {}, b"", None) if refused else None  # type: ignore[arg-type]
+
+        cluster.events.append(refuse)
+        with pytest.raises(AccessDeniedError, match="the permission status"):
+            cluster.verify()
+
+
+class TestSchemaChanges:
+    def test_a_column_is_added_meanwhile(self) -> None:
+        cluster = FakeCluster(TABLE)
+        cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
+        once(
+            cluster,
+            lambda node, request: node is cluster[2] and is_read(node, request),
+            lambda: cluster.write("ALTER TABLE t ADD COLUMN b DEFAULT 7"),
+        )
+        report = cluster.verify()
+        assert found(report, "t") == {"(1,)": "n2 changed a"}
+        assert report.complete
+        assert len(report.tables) == 1
+
+    def test_a_table_is_dropped_meanwhile(self) -> None:
+        cluster = FakeCluster(TABLE)
+        once(cluster, is_read, lambda: cluster.write("DROP TABLE t"))
+        report = cluster.verify()
+        assert not report.differing_nodes
+        assert report.tables[0].problems["n1"] == "no such table: t"
+
+    def test_a_table_that_nobody_has(self) -> None:
+        with pytest.raises(ProgrammingError, match="no table nope"):
+            FakeCluster(TABLE).verify("nope")
