@@ -31,7 +31,7 @@ from pyrqlite._engine.engine_session import ClientObjects, EngineSession
 from pyrqlite._engine.transaction_control import migrating
 from pyrqlite._fork_safety import fork_barrier, lock_owners, with_lock
 from pyrqlite._instrumentation import observed
-from pyrqlite._lease_renewal import start_keeper
+from pyrqlite._lease_renewal import start_lease_renewal
 from pyrqlite._logging import LoggedCall, in_listener, is_in_handler
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._transaction.transaction import Transaction
@@ -160,7 +160,7 @@ class BaseConnection(Generic[R]):
             ConnectionState(),
             self._saved_mode,
             is_alive=lambda: (connection := reference()) is not None and connection._is_usable(),
-            start_keeper=start_keeper,
+            start_lease_renewal=start_lease_renewal,
             open_client=_open_client,
         )
 

@@ -41,18 +41,18 @@ _IDLE_SECONDS = 30.0
 _TIMEOUT_SECONDS = 5.0
 
 
-def start_keeper(session: Session) -> None:
+def start_lease_renewal(session: Session) -> None:
     """Start the thread for the database of this session, unless it runs."""
     queue = session.database.locks
     is_private = session.options.is_embedded and session.options.embedded_path is None
-    if is_private or not queue.claim_keeper():  # no other process reaches a database in memory
+    if is_private or not queue.claim_renewal():  # no other process reaches a database in memory
         return
     arguments = (session.database, session.options)
     try:
         threading.Thread(target=_keep, args=arguments, name="pyrqlite locks", daemon=True).start()
     except RuntimeError as error:  # Python is exiting, and a function of `atexit` writes
         logger.debug("long transactions may lose their locks: %s", error)
-        queue.retire_keeper(None)
+        queue.retire_renewal(None)
 
 
 def _keep(database: Database, options: Options) -> None:
@@ -60,7 +60,7 @@ def _keep(database: Database, options: Options) -> None:
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
     known: set[Ticket] = set()
     had_forgotten, pause = False, BEAT_SECONDS
-    while not (_monotonic.wait(queue.closed, pause) or queue.retire_keeper(_IDLE_SECONDS)):
+    while not (_monotonic.wait(queue.closed, pause) or queue.retire_renewal(_IDLE_SECONDS)):
         began, before, known = monotonic(), known, {*queue.tickets()}
         try:
             if before & known or (had_forgotten and queue.has_forgotten):

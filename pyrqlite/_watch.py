@@ -24,7 +24,7 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING
-from pyrqlite._plan.plan import access_of
+from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters, checked
@@ -71,8 +71,8 @@ class WatchedQuery:
             raise NotSupportedError(f"{name} cannot be watched: only this connection has it")
         schema = yield from current_schema(self.session)
         values = [checked(value, adapt) for value in statement.placeholders.arrange(parameters)]
-        access = access_of(statement, [values], schema)
-        self.names = (access.read_set if access.keys is None else access.wide) | {EVERYTHING}
+        rw_sets = rw_sets_of(statement, [values], schema)
+        self.names = (rw_sets.read_set if rw_sets.keys is None else rw_sets.wide) | {EVERYTHING}
         # First of all, so that no change is missed.
         self._poller.add(self)
         # A new leader may not have applied the change that another node has shown.

@@ -19,7 +19,7 @@ from pyrqlite._client_objects.attach import attach
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.constant_folding import constant_calls
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
-from pyrqlite._client_objects.prefetch_plan import query_covers
+from pyrqlite._client_objects.prefetch_plan import query_predicates
 from pyrqlite._client_objects.routing import (
     client_cause,
     operations_of,
@@ -234,12 +234,12 @@ class _ClientRun:
         is_narrow = self._client.authorizer is None and names.isdisjoint(
             operations_of_columns(roots, schema)
         )
-        covers = query_covers(
+        predicates = query_predicates(
             statement, values, schema, placement, client_names=names if is_narrow else None
         )
-        if not covers:
+        if not predicates:
             return []
-        fetch = fetch_statement(covers, session.database.capabilities)
+        fetch = fetch_statement(predicates, session.database.capabilities)
         if len(values) - len(statement.placeholders.all) <= _MOST_RECURRING_VALUES:
             fetch = statement.variant(fetch.text)  # to plan it costs more than to run it
         [texts] = (yield from self._send(fetch, values, locks)).rows
@@ -247,7 +247,7 @@ class _ClientRun:
             check_texts([texts])  # the client's SQLite cannot get them
         return [
             (layout, rows_in_value(layout, text))
-            for layout, text in zip(covers.values(), texts, strict=True)
+            for layout, text in zip(predicates.values(), texts, strict=True)
         ]
 
     @contextmanager

@@ -17,11 +17,11 @@ from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.stable_column_names import add_value
 from pyrqlite._plan.binding.column_values import Operand, has_subquery
 from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry, compare_alike
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, layouts_of
+from pyrqlite._plan.conflicts.predicate import Layout, Predicate, layouts_of
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
-from pyrqlite._plan.sandboxing.supported_sql import check_alike
+from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema, Table
@@ -33,14 +33,14 @@ _MOST_LISTED = 1000  # more values of a private table travel as one JSON text
 _MOST_VALUES = 200_000
 
 
-def query_covers(
+def query_predicates(
     statement: Statement,
     values: list[Value],
     schema: Schema,
     placement: Placement,
     *,
     client_names: frozenset[str] | None,
-) -> dict[Cover, Layout]:
+) -> dict[Predicate, Layout]:
     """Return the covers of a statement with numbered placeholders, and add their values to its own.
 
     It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
@@ -65,24 +65,24 @@ def query_covers(
             return ",".join(add_value(values, each.value(values)) for each in term)
         if isinstance(term.scan, _PrivateScan):
             return term.scan.listed(term.column, placement, values)
-        return f"SELECT {quote_name(term.column)} FROM {cover(term.scan).source}"
+        return f"SELECT {quote_name(term.column)} FROM {predicate(term.scan).source}"
 
     @cache
-    def cover(scan: Scan) -> Cover:
+    def predicate(scan: Scan) -> Predicate:
         if scan.condition:  # it has the terms too
-            return Cover(scan.layout.name, condition=scan.condition)
+            return Predicate(scan.layout.name, condition=scan.condition)
         lists = {name: among(term) for name, term in scan.terms.items()}
         conditions = [
             f"{quote_name(name)} IN ({each})" for name, each in lists.items() if each is not None
         ]
         head = "WHERE " if conditions else ""
-        return Cover(scan.layout.name, condition=head + " AND ".join(conditions))
+        return Predicate(scan.layout.name, condition=head + " AND ".join(conditions))
 
-    covers = {cover(scan): scan.layout for scan in scans}
+    predicates = {predicate(scan): scan.layout for scan in scans}
     return {
         each: layout
-        for each, layout in covers.items()
-        if not each.condition or Cover(each.table) not in covers
+        for each, layout in predicates.items()
+        if not each.condition or Predicate(each.table) not in predicates
     }
 
 
@@ -208,7 +208,7 @@ class _QueryScans(Scans):
 
     def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
         try:
-            check_alike(condition)
+            check_supported(condition)
         except NeedsServer:
             return False
         constants = [each.value for each in condition.walk(tree.Literal)]

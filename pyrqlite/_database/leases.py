@@ -144,7 +144,7 @@ class Lock:
         session, earlier = self._session, self.tickets
         try:
             self._tickets = [*earlier, ticket]
-            session.start_keeper(session)
+            session.start_lease_renewal(session)
             if (yield from _Wait(session, ticket, earlier).run()):
                 ticket.first_since = monotonic()
                 return True

@@ -9,7 +9,7 @@ from weakref import ref
 
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
-from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.transaction import COMMITTING, ENDED, IDLE, REFUSED, Transaction
 from pyrqlite._transport.sans_io import Flow
@@ -19,7 +19,7 @@ from pyrqlite.errors import Error, OperationalError
 class OpenStream(Protocol):
     """A stream that reads in pages."""
 
-    def may_see(self, access: Access | None) -> bool:
+    def may_see(self, rw_sets: ReadWriteSets | None) -> bool:
         """Return whether a later page may show what a statement writes; None stands for any."""
 
     def store(self) -> Flow[None]:

@@ -24,7 +24,7 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute, execute_with_state
 from pyrqlite._engine.pragma_emulation import apply_settings
 from pyrqlite._fork_safety import cached_property, with_lock
-from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._plan.keyset_pagination import ALL, Page, Pages, plan_pages
 from pyrqlite._plan.plan import plan
 from pyrqlite._protocol.messages import Rows
@@ -75,14 +75,14 @@ def read_ahead(session: EngineSession, sql: str | None) -> Flow[None]:
 
     Else a loop could meet the rows that it has inserted, and in a transaction each page would need a dry run.
     """
-    access = None
+    rw_sets = None
     if sql is not None:
         statement = parse(sql)
         if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
             return
-        access = plan(statement, session.database.schema_cache.schema).access.wide
+        rw_sets = plan(statement, session.database.schema_cache.schema).rw_sets.wide
     for reference in [*session.streams]:
-        if (batches := reference()) is not None and batches.may_see(access):
+        if (batches := reference()) is not None and batches.may_see(rw_sets):
             try:
                 yield from batches.store()
             except Error as error:  # it is the stream's, and not the statement's
@@ -135,11 +135,11 @@ class Batches:
     def _has_pages(self) -> bool:
         return self._pager is not None and not self._pager.is_done
 
-    def may_see(self, write: Access | None) -> bool:
+    def may_see(self, write: ReadWriteSets | None) -> bool:
         """Return whether later pages may show a write; None stands for any."""
         if self._pager is None or self._pager.is_done:
             return False
-        own = self._pager.access
+        own = self._pager.rw_sets
         if write is None or not (write.has_known_tables and own.has_known_tables):
             return True
         return not write.written.isdisjoint(own.tables)
@@ -247,15 +247,15 @@ def _pager(
     schema = yield from _schema(session, options)
     if schema is None or (pages := plan_pages(statement, values, schema)) is None:
         return None
-    access = plan(statement, schema).access.wide
-    if transaction is not None and transaction.log.has_changed(access.wide):
+    rw_sets = plan(statement, schema).rw_sets.wide
+    if transaction is not None and transaction.log.has_changed(rw_sets.wide):
         return None
     endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=True)
     checks = pages.checks()
     answer = yield from send_statements(
         session, endpoint, checks, options.timeout, options.read_kind
     )
-    return _Pager(session, pages, access, options) if pages.is_confirmed(answer.results) else None
+    return _Pager(session, pages, rw_sets, options) if pages.is_confirmed(answer.results) else None
 
 
 def _schema(session: EngineSession, options: CallOptions) -> Flow[Schema | None]:
@@ -276,10 +276,10 @@ class _Pager:
     """Reads one page after another. While the transaction of the first is open, they are its reads."""
 
     def __init__(
-        self, session: EngineSession, pages: Pages, access: Access, options: CallOptions
+        self, session: EngineSession, pages: Pages, rw_sets: ReadWriteSets, options: CallOptions
     ) -> None:
         self.session, self._pages, self._options = session, pages, options
-        self.access = access
+        self.rw_sets = rw_sets
         self._transaction = session.transaction
         self.columns: list[tuple[str, str]] = []
         self.number = 0  # of the next page

@@ -23,14 +23,19 @@ from pyrqlite._plan.binding.result_columns import (
 from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._plan.binding.where_terms import is_found_by_key
 from pyrqlite._plan.conflicts.read_set_completeness import (
-    is_ordinary,
+    has_complete_read_set,
     is_volatile,
     promises_order,
     shows_implicit_rowid,
     steady_table,
     table_of_certain_rows,
 )
-from pyrqlite._plan.conflicts.read_write_sets import Access, AccessPlan, bind_access, plan_access
+from pyrqlite._plan.conflicts.read_write_sets import (
+    ReadWriteSets,
+    ReadWriteSetsPlan,
+    bind_rw_sets,
+    plan_rw_sets,
+)
 from pyrqlite._plan.conflicts.regions import Partition
 from pyrqlite._plan.conflicts.schema_fingerprint import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.computed_times import guard_computed_times
@@ -53,11 +58,11 @@ from pyrqlite._plan.packing.packed_returning import (
     returns_only_key,
 )
 from pyrqlite._plan.sandboxing.sandbox_plan import (
+    CachedRead,
     SandboxPlan,
-    Seed,
     changed_columns,
+    plan_cached_read,
     plan_sandbox,
-    plan_seed,
 )
 from pyrqlite._plan.sandboxing.scans import ORDER_OF_ROWS
 from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS
@@ -83,11 +88,11 @@ def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
     return kept
 
 
-def access_of(
+def rw_sets_of(
     statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
-) -> Access:
+) -> ReadWriteSets:
     """Return the access of a statement that runs once for each row of values."""
-    return plan(statement, schema).access_for(rows)
+    return plan(statement, schema).rw_sets_for(rows)
 
 
 @dataclass(eq=False)
@@ -137,14 +142,14 @@ class Plan:
         return None if statement is self.statement else self.of(statement, self.schema)
 
     @cached_property
-    def access(self) -> AccessPlan:
+    def rw_sets(self) -> ReadWriteSetsPlan:
         """The tables that it reads and writes, and how values narrow them to regions."""
-        return plan_access(self.statement, self.schema)
+        return plan_rw_sets(self.statement, self.schema)
 
     @cached_property
-    def is_ordinary(self) -> bool:
+    def has_complete_read_set(self) -> bool:
         """Whether a commit can rely on its regions, without a replay."""
-        return is_ordinary(self.statement.tree, self.schema, self.access.wide)
+        return has_complete_read_set(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
     def is_volatile(self) -> bool:
@@ -154,19 +159,19 @@ class Plan:
     @cached_property
     def steady_table(self) -> str | None:
         """The target of a write, folded, if only the statement's own values get there."""
-        return steady_table(self.statement.tree, self.schema, self.access.wide)
+        return steady_table(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
     def shows_implicit_rowid(self) -> bool:
         """Whether it may show a rowid that SQLite chooses only at the commit."""
-        return shows_implicit_rowid(self.statement, self.schema, self.access.wide)
+        return shows_implicit_rowid(self.statement, self.schema, self.rw_sets.wide)
 
     @cached_property
     def used_names(self) -> frozenset[str]:
         """The tables and views whose definitions it rests on."""
         if self.schema is None:
             return frozenset()
-        return used_names(self.statement, self.schema, self.access.wide.written)
+        return used_names(self.statement, self.schema, self.rw_sets.wide.written)
 
     @cached_property
     def has_unknown_table(self) -> bool:
@@ -185,7 +190,7 @@ class Plan:
         """The same, and the children of the tables in which it may delete rows or change keys."""
         if self.schema is None or not self.schema.enforces_foreign_keys:
             return self.used_names
-        wide = self.access.wide
+        wide = self.rw_sets.wide
         return self.used_names | {
             CHILDREN_OF + name
             for name in wide.written
@@ -195,19 +200,19 @@ class Plan:
     @cached_property
     def sandbox(self) -> SandboxPlan | str:
         """How it runs in the sandbox of a transaction; or why it cannot."""
-        if self.schema is None or not self.access.wide.has_known_tables:
+        if self.schema is None or not self.rw_sets.wide.has_known_tables:
             return "the driver cannot tell its tables"
         try:
-            return plan_sandbox(self.statement, self.schema, self.access.wide.written)
+            return plan_sandbox(self.statement, self.schema, self.rw_sets.wide.written)
         except NeedsServer as reason:
             return str(reason)
 
-    def access_for(self, rows: Sequence[Sequence[Value]]) -> Access:
+    def rw_sets_for(self, rows: Sequence[Sequence[Value]]) -> ReadWriteSets:
         """Return the access for these rows of values."""
-        wide, narrow = self.access
+        wide, narrow = self.rw_sets
         if narrow is not None and len(rows) == 1:
             return narrow(rows[0]) or wide
-        return bind_access(self.statement, self.access, rows)
+        return bind_rw_sets(self.statement, self.rw_sets, rows)
 
 
 class ReadPlan(Plan):
@@ -242,9 +247,13 @@ class ReadPlan(Plan):
         return lru_cache(_MOST_FORMS)(partial(_repeat, self.statement))
 
     @cached_property
-    def seed(self) -> Seed | None:
+    def cached_read(self) -> CachedRead | None:
         """What its rows can give to the sandbox."""
-        return None if isinstance(self.sandbox, str) else plan_seed(self.statement, self.sandbox)
+        return (
+            None
+            if isinstance(self.sandbox, str)
+            else plan_cached_read(self.statement, self.sandbox)
+        )
 
     @cached_property
     def has_unknown_calls(self) -> bool:
@@ -256,7 +265,7 @@ class ReadPlan(Plan):
     @cached_property
     def counts_objects(self) -> bool:
         """Whether it counts rows of sqlite_schema, and reads nothing else."""
-        if self.access.wide.tables not in ({"sqlite_master"}, {"sqlite_schema"}):
+        if self.rw_sets.wide.tables not in ({"sqlite_master"}, {"sqlite_schema"}):
             return False
         return any(call.function == "count" for call in self.statement.tree.walk(tree.Call))
 
@@ -338,7 +347,7 @@ class WritePlan(Plan):
         """Return the tables whose rows it may change, with the columns that it may set; None for all."""
         if self.schema is None or self.statement.kind is not StatementKind.WRITE:
             return {}
-        return changed_columns(self.statement.tree, self.schema, self.access.wide.written)
+        return changed_columns(self.statement.tree, self.schema, self.rw_sets.wide.written)
 
     def is_certain(self, *, has_own_keys: bool) -> bool:
         """Return whether it has the same result whenever it succeeds. The driver may have given its keys."""

@@ -12,7 +12,7 @@ def used_override(plan: Plan, overridden: frozenset[str]) -> str | None:
     if not overridden or plan.schema is None:
         return None
     used = operations_in(plan.statement.tree)
-    for name in plan.used_names | plan.access.wide.tables:
+    for name in plan.used_names | plan.rw_sets.wide.tables:
         used |= plan.schema.keep(_operations_of, plan.schema, name)
     return min(used & overridden, default=None)
 

@@ -6,7 +6,11 @@ import re
 from collections.abc import Iterator, Sequence
 
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.sandboxing.supported_sql import CLOCK_KEYWORDS, GUARDED_FUNCTIONS, check_alike
+from pyrqlite._plan.sandboxing.supported_sql import (
+    CLOCK_KEYWORDS,
+    GUARDED_FUNCTIONS,
+    check_supported,
+)
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
@@ -27,7 +31,7 @@ def local_text(statement: Statement, schema: Schema) -> str:
     if not isinstance(query, tree.Query):
         raise NeedsServer("the driver cannot read its syntax")
     for node in _with_definitions(query, schema):
-        check_alike(node)
+        check_supported(node)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.Call)):
             raise NeedsServer("it reads the clock")
         if node is not query and any(True for _ in _matched(node)):
@@ -59,8 +63,8 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
         for each in node.walk(tree.Table):
             name = each.name.folded
             table, view = schema.tables.get(name), schema.views.get(name)
-            is_ordinary = table.kind == "table" if table else bool(view) or name in common
-            if not is_ordinary or each.arguments or name.startswith(_INTERNAL):
+            has_complete_read_set = table.kind == "table" if table else bool(view) or name in common
+            if not has_complete_read_set or each.arguments or name.startswith(_INTERNAL):
                 raise NeedsServer(f"{name} is not an ordinary table")
             if name not in seen and (table or view):
                 seen.add(name)

@@ -34,7 +34,7 @@ from pyrqlite._database.system_tables import version_table
 from pyrqlite._fork_safety import before_fork, with_lock
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.sandboxing.supported_sql import is_call_alike, reads_clock
+from pyrqlite._plan.sandboxing.supported_sql import is_supported_call, reads_clock
 from pyrqlite._protocol.messages import Rows, parts_of
 from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, local_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
@@ -377,7 +377,7 @@ def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
     """Return the result of a built-in function, which is hidden in the file. Raises NeedsServer."""
     marks = ",".join("?" * len(arguments))
     result = plain.execute(f'SELECT "{function}"({marks})', arguments).get
-    if reads_clock(function, arguments) or not is_call_alike(function, arguments, result):
+    if reads_clock(function, arguments) or not is_supported_call(function, arguments, result):
         raise NeedsServer(f"the server may have another result of {function}() for its values")
     return result
 

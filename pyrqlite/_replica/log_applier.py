@@ -53,7 +53,7 @@ _NEW_DATABASE = -1
 _DAMAGE = (apsw.CorruptError, apsw.NotADBError)
 
 
-class Follower:
+class LogApplier:
     """The work of one process for a replica, in rounds. Each round ends with a report to the readers."""
 
     def __init__(self, session: Session, replica: ReplicaFreshness) -> None:

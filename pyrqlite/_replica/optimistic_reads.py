@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any
 
 from pyrqlite._database.state.session import CallOptions, Outcome, Session, call_options
-from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._plan.conflicts.regions import ANYTHING, Region
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
@@ -71,13 +71,13 @@ class TransactionReads:
         log: Log,
         plan: ReadPlan,
         query: Query,
-        access: Access,
+        rw_sets: ReadWriteSets,
         options: CallOptions,
         *,
         needs_one_time: bool,
     ) -> Flow[Outcome | None]:
         ask = partial(
-            read_file, session, log, plan, query, access, options, needs_one_time=needs_one_time
+            read_file, session, log, plan, query, rw_sets, options, needs_one_time=needs_one_time
         )
         outcome, local = ask(), session.database.replica.freshness
         if outcome is None and local and (yield from refresh_local(session, local, query, options)):
@@ -117,7 +117,7 @@ def read_file(
     log: Log,
     plan: ReadPlan,
     query: Query,
-    access: Access,
+    rw_sets: ReadWriteSets,
     options: CallOptions,
     *,
     needs_one_time: bool,
@@ -125,31 +125,36 @@ def read_file(
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
     local = session.database.replica.freshness
     # The commit has to be able to run it again.
-    if plan.is_volatile or (plan.calls.all and not options.freeze) or ANYTHING in access.read_set:
+    if plan.is_volatile or (plan.calls.all and not options.freeze) or ANYTHING in rw_sets.read_set:
         return None
     if local is None or local.file is None or not (planned := local_query(session, local, query)):
         return None
     reads: list[FileRead] = [(planned, query.values)]
-    if access.keys is not None:
-        reads.append(local.file.read_of(*parts_of(access.keys)))
+    if rw_sets.keys is not None:
+        reads.append(local.file.read_of(*parts_of(rw_sets.keys)))
     elif not plan.calls.all:
         planned.may_wait = True
     # A transaction that writes often changes what it reads next, and then needs the whole row.
-    seed, cover = plan.seed, None
-    if log.writes and seed and seed.row is None and (cover := seed.scan.only_cover(query.values)):
-        text = seed.scan.layout.row_query(cover.columns, IN_PASSING.bytes)
-        reads.append(local.file.read_of(text, cover.values))
+    cached_read, predicate = plan.cached_read, None
+    if (
+        log.writes
+        and cached_read
+        and cached_read.row is None
+        and (predicate := cached_read.scan.only_predicate(query.values))
+    ):
+        text = cached_read.scan.layout.row_query(predicate.columns, IN_PASSING.bytes)
+        reads.append(local.file.read_of(text, predicate.values))
     answer = ask_file(session, local, log, reads, options, needs_one_time=needs_one_time)
     if answer is None:
         return None
-    rows, keys = answer.results[0], answer.results[1] if access.keys is not None else []
-    if keys and log.writes and log.has_changed(access.with_keys(keys)):
+    rows, keys = answer.results[0], answer.results[1] if rw_sets.keys is not None else []
+    if keys and log.writes and log.has_changed(rw_sets.with_keys(keys)):
         return None
-    step = _add_step(session, log, plan, access, reads[0], rows, keys, answer.state.time)
-    if seed and seed.of_fetch and cover and (whole := answer.results[-1]):
-        log.add_seed(seed.of_fetch, query.values, whole, step, size_of(whole))
-    elif seed:
-        log.add_seed(seed, query.values, rows, step, step.size)
+    step = _add_step(session, log, plan, rw_sets, reads[0], rows, keys, answer.state.time)
+    if cached_read and cached_read.of_fetch and predicate and (whole := answer.results[-1]):
+        log.cache_read(cached_read.of_fetch, query.values, whole, step, size_of(whole))
+    elif cached_read:
+        log.cache_read(cached_read, query.values, rows, step, step.size)
     return Outcome(planned.columns, rows, len(rows))
 
 
@@ -186,12 +191,12 @@ def log_waiting(session: Session, log: Log) -> None:
     own: Any = log.replica_reads
     for read, rows, time in own.waiting:
         plan = _plan_of(log, read[0])
-        access = plan.access_for([read[1]])
-        if access.keys is not None:  # nobody has asked for them
-            access = plan.access.wide
-        step = _add_step(session, log, plan, access, read, rows, [], time)
-        if plan.seed is not None:
-            log.add_seed(plan.seed, read[1], rows, step, step.size)
+        rw_sets = plan.rw_sets_for([read[1]])
+        if rw_sets.keys is not None:  # nobody has asked for them
+            rw_sets = plan.rw_sets.wide
+        step = _add_step(session, log, plan, rw_sets, read, rows, [], time)
+        if plan.cached_read is not None:
+            log.cache_read(plan.cached_read, read[1], rows, step, step.size)
         _remember(log, [read], [rows], 0)
         session.database.clock.record(time)
     own.forget_waiting()
@@ -214,9 +219,9 @@ def _merge_waiting(log: Log) -> None:
     """Keep only the tables of very many reads."""
     own: Any = log.replica_reads
     queries = {query.text: query for (query, _), _, _ in own.waiting}
-    accesses = [_plan_of(log, query).access.wide for query in queries.values()]
+    all_rw_sets = [_plan_of(log, query).rw_sets.wide for query in queries.values()]
     log.merge_reads(
-        frozenset[Region]().union(*(access.wide for access in accesses)),
+        frozenset[Region]().union(*(rw_sets.wide for rw_sets in all_rw_sets)),
         (own.waiting[0][2], own.waiting[-1][2]),
     )
     own.forget_waiting()
@@ -235,7 +240,7 @@ def _add_step(
     session: Session,
     log: Log,
     plan: ReadPlan,
-    access: Access,
+    rw_sets: ReadWriteSets,
     read: FileRead,
     rows: Rows,
     keys: Rows,
@@ -244,9 +249,13 @@ def _add_step(
     query, values = read
     width = len(query.columns)
     text = plan.repetition(width, not session.database.capabilities.has_exact_json_reals)
-    items = [item(text, values)] if access.keys is None else [access.keys, item(text, values)]
-    step = Step(plan.statement.text, access, items, partial(repeated_rows, width), rows, time)
-    step.is_ordered, step.is_ordinary, step.size = plan.is_ordered, plan.is_ordinary, size_of(rows)
+    items = [item(text, values)] if rw_sets.keys is None else [rw_sets.keys, item(text, values)]
+    step = Step(plan.statement.text, rw_sets, items, partial(repeated_rows, width), rows, time)
+    step.is_ordered, step.has_complete_read_set, step.size = (
+        plan.is_ordered,
+        plan.has_complete_read_set,
+        size_of(rows),
+    )
     log.add_read(step, keys)
     return step
 

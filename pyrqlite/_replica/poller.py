@@ -60,10 +60,10 @@ def _poll(database: Database, local: FileFreshness, options: Options) -> None:
 
 def _follow(database: Database, replica: ReplicaFreshness, options: Options) -> None:
     with fork_barrier(_FORK_SECONDS):
-        from pyrqlite._replica.log_applier import Follower
+        from pyrqlite._replica.log_applier import LogApplier
 
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
-    follower, used_at = Follower(session, replica), monotonic()
+    follower, used_at = LogApplier(session, replica), monotonic()
     try:
         while not replica.closed.is_set():
             if replica.is_used:

@@ -10,7 +10,14 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, layouts_of, make_cover, reduction
+from pyrqlite._plan.conflicts.predicate import (
+    Layout,
+    Predicate,
+    Row,
+    layouts_of,
+    make_predicate,
+    reduction,
+)
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES
 from pyrqlite._plan.sandboxing.scans import Link, Scan
@@ -22,7 +29,7 @@ from pyrqlite._sql.schema import Schema, Table
 from pyrqlite.types import Value
 
 # A scan by more values takes the whole table.
-_MOST_COVERS = 2000
+_MOST_PREDICATES = 2000
 _ROWS_AT_ONCE = 1000  # that are loaded
 
 # Tables that only the server has written, with the columns that it may have set; None for new rows.
@@ -38,7 +45,7 @@ class Checkpoint(NamedTuple):
     made: frozenset[str]
 
 
-class LoadedCovers:
+class LoadedPredicates:
     """The covers of one transaction in a sandbox. `schema` is that of the server."""
 
     def __init__(self, sandbox: Sandbox, schema: Schema, stale: Stale) -> None:
@@ -49,15 +56,15 @@ class LoadedCovers:
         self.held: dict[tuple[object, ...], None] = {}  # an ordered set of covers
         # The columns of the covers of each table, to find a wider one.
         self._shapes: defaultdict[str, set[tuple[str, ...]]] = defaultdict(set)
-        self._progress: dict[Cover, int] = {}  # the loaded rows of covers that are here in part
+        self._progress: dict[Predicate, int] = {}  # the loaded rows of covers that are here in part
         # The server's largest key of a table; None without rows.
         self._last_keys: dict[str, Any] = {}
         self._loaded_before_write = 0  # so many rows, at the last write
 
-    def load(self, cover: Cover, rows: Sequence[Row], table: Table | None) -> bool:
+    def load(self, predicate: Predicate, rows: Sequence[Row], table: Table | None) -> bool:
         """Store some more rows of a cover in this table, and return whether that was all. Raises SandboxLost."""
-        name, columns, _, condition, _ = cover
-        layout, held, start = self._layouts[name], self.held, self._progress.pop(cover, 0)
+        name, columns, _, condition, _ = predicate
+        layout, held, start = self._layouts[name], self.held, self._progress.pop(predicate, 0)
         stop = start + _ROWS_AT_ONCE
         new = self._sandbox.load(layout, rows[start:stop], table)
         if columns or condition:  # a whole table covers all keys
@@ -66,40 +73,44 @@ class LoadedCovers:
                     # A plain tuple: the garbage collector would visit a named one again and again.
                     held[name, key, pick(row), "", ()] = None
         if stop < len(rows):
-            self._progress[cover] = stop
+            self._progress[predicate] = stop
             return False
-        held[cover] = None
+        held[predicate] = None
         if not condition:
             self._shapes[name].add(columns)
-        elif layout.table.rowid_column and cover == layout.last_row:
+        elif layout.table.rowid_column and predicate == layout.last_row:
             self._last_keys[name] = max(map(layout.identity, rows))[1] if rows else None
         return True
 
     def look(self, attempt: Attempt, scans: Sequence[Scan], values: Row, tables: set[str]) -> None:
         """Add the missing covers of these scans to the attempt, and their tables to `tables`."""
-        found: dict[Scan, list[Cover]] = {}
+        found: dict[Scan, list[Predicate]] = {}
         for scan in scans:
             layout, given = scan.layout, tuple(scan.pick(values))
             tables.add(name := layout.name)
-            cover = name, scan.columns, given, "", ()
+            predicate = name, scan.columns, given, "", ()
             is_plain = not (scan.has_text and float in map(type, given))
-            if is_plain and cover in self.held and name not in self.stale:
+            if is_plain and predicate in self.held and name not in self.stale:
                 continue
             is_plain &= None not in given and layout is self._layouts.get(name)
             try:
                 if not (is_plain and given) or scan.condition:
-                    found[scan] = self._covers(scan, values, found)
+                    found[scan] = self._predicates(scan, values, found)
                     self._look_for_all(attempt, scan, values, found[scan])
-                elif not self._holds(attempt, layout, named := make_cover(cover)):
+                elif not self._holds(attempt, layout, named := make_predicate(predicate)):
                     attempt.missing[named] = None
             except (NeedsServer, apsw.Error, UnicodeDecodeError) as reason:
                 attempt.refusal = attempt.refusal or str(reason)
                 return
 
-    def _look_for_all(self, attempt: Attempt, scan: Scan, values: Row, covers: list[Cover]) -> None:
+    def _look_for_all(
+        self, attempt: Attempt, scan: Scan, values: Row, predicates: list[Predicate]
+    ) -> None:
         """Do that for a scan with any number of covers, with a condition, or after DDL."""
         layout = scan.layout
-        missing = [cover for cover in covers if not self._holds(attempt, layout, cover)]
+        missing = [
+            predicate for predicate in predicates if not self._holds(attempt, layout, predicate)
+        ]
         if missing and scan.condition and not self._added_columns(layout):
             given = tuple([each.value(values) for each in scan.arguments])
             condition = scan.condition
@@ -107,8 +118,8 @@ class LoadedCovers:
                 scan.limit is not None
             ):  # as a value, it could not share a statement with other covers
                 condition += f"{self._with_changed_rows(layout, scan.limit.value(values))})"
-            cover = Cover(layout.name, (), given, condition, tuple(map(type, given)))
-            missing = [] if self._holds(attempt, layout, cover) else [cover]
+            predicate = Predicate(layout.name, (), given, condition, tuple(map(type, given)))
+            missing = [] if self._holds(attempt, layout, predicate) else [predicate]
         attempt.missing.update(dict.fromkeys(missing))
 
     def _with_changed_rows(self, layout: Layout, limit: Value) -> int:
@@ -122,24 +133,26 @@ class LoadedCovers:
         """Take account of a write that has run here. It may have changed any row that is loaded."""
         self._loaded_before_write = len(self._sandbox.loaded)
 
-    def _covers(self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Cover]]) -> list[Cover]:
+    def _predicates(
+        self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Predicate]]
+    ) -> list[Predicate]:
         name, added = scan.layout.name, self._added_columns(scan.layout)
         columns, choices = tuple([each for each in scan.columns if each not in added]), []
         for column in columns:
             term = scan.terms[column]
             if isinstance(term, Link):
-                covers = earlier.get(term.scan)
-                if covers is None:
-                    covers = self._covers(term.scan, values, earlier)
-                found = [*self._values_in(covers, term.column)]
+                predicates = earlier.get(term.scan)
+                if predicates is None:
+                    predicates = self._predicates(term.scan, values, earlier)
+                found = [*self._values_in(predicates, term.column)]
             else:
                 found = [operand.value(values) for operand in term]
             if float in map(type, found) and scan.layout.is_text(column):
                 raise NeedsServer("it compares a text with a REAL")  # '1.0' is not '1'
             choices.append([value for value in dict.fromkeys(found) if value is not None])
-        if prod(map(len, choices)) > _MOST_COVERS:
-            return [Cover(name)]
-        return [Cover(name, columns, each) for each in itertools.product(*choices)]
+        if prod(map(len, choices)) > _MOST_PREDICATES:
+            return [Predicate(name)]
+        return [Predicate(name, columns, each) for each in itertools.product(*choices)]
 
     def _added_columns(self, layout: Layout) -> list[str]:
         """Return the columns that the server does not have yet. No fetch can name them."""
@@ -148,39 +161,41 @@ class LoadedCovers:
             return []
         return [fold(column.name) for column in layout.table.columns[len(old.columns) :]]
 
-    def _values_in(self, covers: Iterable[Cover], column: str) -> Iterator[Value]:
-        for cover in covers:
-            query = f"SELECT {quote_name(column)} FROM {cover.source}"
-            yield from [value for (value,) in self._sandbox.sqlite.execute(query, cover.values)]
+    def _values_in(self, predicates: Iterable[Predicate], column: str) -> Iterator[Value]:
+        for predicate in predicates:
+            query = f"SELECT {quote_name(column)} FROM {predicate.source}"
+            yield from [value for (value,) in self._sandbox.sqlite.execute(query, predicate.values)]
 
-    def _holds(self, attempt: Attempt, layout: Layout, cover: Cover) -> bool:
-        if attempt.reserved and _is_reserved(attempt, cover):
-            if cover.table in self.stale and [*self._values_in([cover], cover.columns[0])]:
+    def _holds(self, attempt: Attempt, layout: Layout, predicate: Predicate) -> bool:
+        if attempt.reserved and _is_reserved(attempt, predicate):
+            if predicate.table in self.stale and [
+                *self._values_in([predicate], predicate.columns[0])
+            ]:
                 raise NeedsServer("only the server has deleted the row that had its key")
-            attempt.free[cover] = None
+            attempt.free[predicate] = None
             return True
         name = layout.name
         if name in self.stale:
-            self._check_unchanged(layout, cover)
-        if cover in self.held or name in self.made:
+            self._check_unchanged(layout, predicate)
+        if predicate in self.held or name in self.made:
             return True
         for columns in self._shapes[name]:
-            pick = reduction(cover.columns, columns)
-            if pick and (name, columns, pick(cover.values), "", ()) in self.held:
+            pick = reduction(predicate.columns, columns)
+            if pick and (name, columns, pick(predicate.values), "", ()) in self.held:
                 return True
         return False
 
-    def _check_unchanged(self, layout: Layout, cover: Cover) -> None:
+    def _check_unchanged(self, layout: Layout, predicate: Predicate) -> None:
         """Of a stale table only this is known: no row has entered an empty cover, unless its columns were set."""
-        changed = self.stale[cover.table]
+        changed = self.stale[predicate.table]
         if (
             changed is None
-            or not cover.columns
-            or not {*layout.columns} - changed >= {*cover.columns}
-            or [*self._values_in([cover], cover.columns[0])]
+            or not predicate.columns
+            or not {*layout.columns} - changed >= {*predicate.columns}
+            or [*self._values_in([predicate], predicate.columns[0])]
         ):
             raise NeedsServer(
-                f"only the server knows what an earlier write has done to {cover.table}"
+                f"only the server knows what an earlier write has done to {predicate.table}"
             )
 
     def look_for_next_key(self, attempt: Attempt, layout: Layout) -> None:
@@ -190,12 +205,12 @@ class LoadedCovers:
         largest = self._sandbox.sqlite.execute(f"SELECT max({key}) FROM {quote_name(name)}").get
         if name in self.stale or SEQUENCES in self.stale or (largest or 0) >= LARGEST_KEY:
             attempt.refusal = attempt.refusal or f"only the server knows the next key of {name}"
-        elif name in self.made or Cover(name) in self.held:
+        elif name in self.made or Predicate(name) in self.held:
             return
         elif layout.last_row not in self.held:
             attempt.missing[layout.last_row] = None
         elif (last := self._last_keys[name]) is not None and (largest is None or largest < last):
-            attempt.missing[Cover(name)] = None  # the last row is deleted
+            attempt.missing[Predicate(name)] = None  # the last row is deleted
 
     def mark_stale(self, tables: Stale) -> None:
         """Take account of a write that did not run here."""
@@ -224,8 +239,10 @@ class LoadedCovers:
         truncate(self._sandbox.loaded, loaded)
 
 
-def _is_reserved(attempt: Attempt, cover: Cover) -> bool:
+def _is_reserved(attempt: Attempt, predicate: Predicate) -> bool:
     target = attempt.plan.target
     assert target is not None
-    is_of_key = (cover.table, cover.columns) == (target.name, target.keys[0])
-    return is_of_key and type(cover.values[0]) is int and cover.values[0] in attempt.reserved
+    is_of_key = (predicate.table, predicate.columns) == (target.name, target.keys[0])
+    return (
+        is_of_key and type(predicate.values[0]) is int and predicate.values[0] in attempt.reserved
+    )

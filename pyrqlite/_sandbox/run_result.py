@@ -7,7 +7,7 @@ from typing import Any
 
 import apsw
 
-from pyrqlite._plan.conflicts.predicate import Cover
+from pyrqlite._plan.conflicts.predicate import Predicate
 from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan
 from pyrqlite.types import Value
 
@@ -30,7 +30,7 @@ class Attempt:
     def __init__(self, plan: SandboxPlan, reserved: range, readings: ClockReadings) -> None:
         self.plan, self.readings = plan, readings
         self.reserved = reserved  # keys of its target that no row has
-        self.missing: dict[Cover, None] = {}  # an ordered set
+        self.missing: dict[Predicate, None] = {}  # an ordered set
         # The covers of the reserved keys that it has met.
         self.free: dict[tuple[object, ...], None] = {}
         self.rows: list[tuple[Any, ...]] = []

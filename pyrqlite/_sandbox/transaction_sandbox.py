@@ -17,13 +17,13 @@ import apsw
 
 from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER, PartialCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, layouts_of
+from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, layouts_of
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost
 from pyrqlite._plan.sandboxing import supported_sql
 from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan, Shows
 from pyrqlite._sandbox import constraint_hooks
 from pyrqlite._sandbox.ddl_effects import Effect, run_ddl
-from pyrqlite._sandbox.loaded_predicates import Checkpoint, LoadedCovers, Stale
+from pyrqlite._sandbox.loaded_predicates import Checkpoint, LoadedPredicates, Stale
 from pyrqlite._sandbox.run_result import Attempt, ClockReadings
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sql.identifiers import fold
@@ -54,7 +54,7 @@ class _Definitions:
 class _SandboxSavepoint(NamedTuple):
     """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, new tables and hooks."""
 
-    covers: Checkpoint
+    predicates: Checkpoint
     made: int
     hooked: int
     definitions: _Definitions
@@ -121,7 +121,7 @@ class TransactionSandbox:
             self._make_again(self._lasting_tables, self._lasting_hooks)
             self._lasting_tables, self._lasting_hooks = counts
         self._sandbox.loaded, self._savepoints = {}, []
-        self._covers = LoadedCovers(self._sandbox, self._committed.schema, self._incomplete)
+        self._predicates = LoadedPredicates(self._sandbox, self._committed.schema, self._incomplete)
         self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
         self._cursor.execute("BEGIN")
 
@@ -168,13 +168,13 @@ class TransactionSandbox:
                 raise
             self._lost = self._lost or f"only the server can run earlier DDL ({reason})"
             return Effect()
-        self._covers.follow_ddl(effect)
+        self._predicates.follow_ddl(effect)
         return effect
 
     @property
     def whole_tables(self) -> frozenset[str]:
         """The tables that the transaction has made, and all of whose writes have run here."""
-        return self._covers.made.difference(self._covers.stale)
+        return self._predicates.made.difference(self._predicates.stale)
 
     def describe(self) -> Schema:
         """Return the schema after the DDL so far. Raises NeedsServer."""
@@ -215,7 +215,7 @@ class TransactionSandbox:
             self._prepare(plan)
         attempt = Attempt(plan, reserved, readings)
         for values in rows if plan.scans else ():
-            self._covers.look(attempt, plan.scans, values, attempt.read)
+            self._predicates.look(attempt, plan.scans, values, attempt.read)
         if attempt.missing and plan.shows is _EXISTENCE and len(rows) == len(plan.scans) == 1:
             return attempt  # without its row, an UPDATE fires no hook
         if plan.target is not None and not attempt.refusal:
@@ -239,10 +239,10 @@ class TransactionSandbox:
             execute("ROLLBACK TO attempt; RELEASE attempt")
             return
         execute("RELEASE attempt")
-        self._covers.note_write()
+        self._predicates.note_write()
         # Only for a write that has succeeded does the commit find out whether its keys are still free.
         if attempt.free:
-            self._covers.held |= attempt.free
+            self._predicates.held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before
         if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
             target = attempt.plan.target
@@ -263,7 +263,7 @@ class TransactionSandbox:
             for values in rows:
                 # An earlier run may have changed where they lead.
                 if attempt.count and plan.has_links:
-                    self._covers.look(attempt, plan.scans, values, attempt.read)
+                    self._predicates.look(attempt, plan.scans, values, attempt.read)
                 try:
                     if not plan.described:
                         plan.described.append(self._sandbox.describe(text, len(values)))
@@ -311,7 +311,9 @@ class TransactionSandbox:
     def _on_hook(self, number: Any, *values: Any) -> None:
         if (attempt := self._attempt) is not None:
             scans, is_check = self._definitions.hooks.all[number]
-            self._covers.look(attempt, scans, values, attempt.checked if is_check else attempt.read)
+            self._predicates.look(
+                attempt, scans, values, attempt.checked if is_check else attempt.read
+            )
 
     def _on_guarded_call(self, plain: apsw.Connection, function: str, *arguments: Any) -> Any:
         """Look at the values of a built-in function. It is hidden here, so another connection runs it."""
@@ -320,7 +322,7 @@ class TransactionSandbox:
             function, arguments
         ):
             result = attempt.readings.setdefault((function, *arguments), result)
-        if not supported_sql.is_call_alike(function, arguments, result):
+        if not supported_sql.is_supported_call(function, arguments, result):
             self._refuse(f"the server may have another result of {function}() for its values")
         return result
 
@@ -334,8 +336,8 @@ class TransactionSandbox:
         if (attempt := self._attempt) is None:
             return
         layout, target = self._definitions.layouts[name], attempt.plan.target
-        is_new = name in self._covers.made
-        if (target and target.name == name) or (is_new and name not in self._covers.stale):
+        is_new = name in self._predicates.made
+        if (target and target.name == name) or (is_new and name not in self._predicates.stale):
             if not constraint_hooks.can_make_keys(layout, is_new=is_new):
                 self._refuse(f"the server makes the keys of {name}")
             self._need_next_key(attempt, layout)
@@ -348,9 +350,9 @@ class TransactionSandbox:
         if (attempt := self._attempt) is None:
             return
         target = attempt.plan.target
-        if name not in self._covers.made:
+        if name not in self._predicates.made:
             attempt.new_rowids.append((name, rowid))
-        elif name not in self._covers.stale or (target and target.name == name):
+        elif name not in self._predicates.stale or (target and target.name == name):
             self._need_next_key(attempt, self._definitions.layouts[name])
 
     def _need_next_key(self, attempt: Attempt, layout: Layout) -> None:
@@ -358,7 +360,7 @@ class TransactionSandbox:
         name, target = layout.name, attempt.plan.target
         attempt.read.add(name)
         attempt.shows_next_key |= bool(target and target.name == name)
-        self._covers.look_for_next_key(attempt, layout)
+        self._predicates.look_for_next_key(attempt, layout)
 
     def _on_tick(self) -> bool:
         if self._attempt is None:
@@ -371,19 +373,21 @@ class TransactionSandbox:
 
     # Covers
 
-    def load(self, cover: Cover, rows: Sequence[Row]) -> bool:
+    def load(self, predicate: Predicate, rows: Sequence[Row]) -> bool:
         """Store some more of the server's rows of a cover, and return whether that was all.
 
         Raises SandboxLost if they do not fit those that are here.
         """
-        if cover.table not in self._parts.readable:
-            self._parts.allow_reads([cover.table])
+        if predicate.table not in self._parts.readable:
+            self._parts.allow_reads([predicate.table])
             self._mark_incomplete()
-        return self._covers.load(cover, rows, self._definitions.schema.tables.get(cover.table))
+        return self._predicates.load(
+            predicate, rows, self._definitions.schema.tables.get(predicate.table)
+        )
 
     def mark_stale(self, tables: Stale) -> None:
         """Take account of a write that did not run here."""
-        self._covers.mark_stale(tables)
+        self._predicates.mark_stale(tables)
 
     # Savepoints, by their depth from 0
 
@@ -393,7 +397,7 @@ class TransactionSandbox:
         made, hooked = len(self._parts.made), len(self._definitions.hooked)
         self._savepoints.append(
             _SandboxSavepoint(
-                self._covers.checkpoint(), made, hooked, self._definitions, self._lost
+                self._predicates.checkpoint(), made, hooked, self._definitions, self._lost
             )
         )
 
@@ -406,8 +410,8 @@ class TransactionSandbox:
         """Undo all after a savepoint, which stays."""
         self._sqlite.execute(f"ROLLBACK TO s{depth}")
         del self._savepoints[depth + 1 :]
-        covers, made, hooked, self._definitions, self._lost = self._savepoints[depth]
-        self._covers.restore(covers)
+        predicates, made, hooked, self._definitions, self._lost = self._savepoints[depth]
+        self._predicates.restore(predicates)
         self._make_again(made, hooked)
         self._mark_incomplete()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._transaction.log.steps import Write
 from pyrqlite.errors import PerformanceWarning, warn
 
@@ -24,12 +24,12 @@ class DryRunCost:
         self._cause = ""  # of the next dry run
         self._first_writes: dict[str, str] = {}  # for each table, the cause that has made it stale
 
-    def set_cause(self, statement: str, reason: object, access: Access) -> None:
+    def set_cause(self, statement: str, reason: object, rw_sets: ReadWriteSets) -> None:
         """Record why a statement needs a dry run."""
         cause = f"{statement[:500]!r} needs one, because {reason}"
-        earlier = {self._first_writes.get(table, cause) for table in access.tables} - {cause}
+        earlier = {self._first_writes.get(table, cause) for table in rw_sets.tables} - {cause}
         self._cause = f"{cause}. Before that, {min(earlier)}" if earlier else cause
-        for table in access.written:
+        for table in rw_sets.written:
             self._first_writes.setdefault(table, cause)
 
     def add_values(self, values: Sequence[object]) -> None:

@@ -26,8 +26,8 @@ class Migration:
         for step in log.statements:
             if isinstance(step, Write) and step.definition is not None:
                 self._defined |= names_in(step.definition.tree)
-            elif step.access.has_known_tables:
-                self._used |= step.access.tables
+            elif step.rw_sets.has_known_tables:
+                self._used |= step.rw_sets.tables
 
     def needs_lock(self, plan: Plan, before: Schema) -> bool:
         """Take the next statement. Return whether writes of others would now be conflicts, or make it copy again.
@@ -35,16 +35,16 @@ class Migration:
         Only the tables of the schema `before` the migration count: nobody else sees a new one. A table that is used
         by key and keeps its definition does not count either. That is how tools note their version.
         """
-        statement, access = plan.statement, plan.access
+        statement, rw_sets = plan.statement, plan.rw_sets
         if statement.kind is StatementKind.DEFINITION:
             tables = names_in(statement.tree)
             self._defined |= tables
         elif statement.kind in (StatementKind.READ, StatementKind.WRITE):
-            if not access.wide.has_known_tables:
+            if not rw_sets.wide.has_known_tables:
                 return True
-            tables = {*access.wide.tables}
+            tables = {*rw_sets.wide.tables}
             self._used |= tables
-            if access.narrow is None and access.wide.read_set and not _is_by_key(plan):
+            if rw_sets.narrow is None and rw_sets.wide.read_set and not _is_by_key(plan):
                 return not tables.isdisjoint(before.tables)
         else:
             return pragma_name(statement) == "foreign_key_check"

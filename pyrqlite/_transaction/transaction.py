@@ -459,8 +459,8 @@ class Transaction:
 
     def needs_one_time(self) -> bool:
         """Return whether a read has to show that the earlier steps still hold."""
-        has_covers = self.workspace is not None and bool(self.workspace.covers.steps)
-        return has_covers or (self.shows_one_state() and not self.log.read_set.is_empty)
+        has_predicates = self.workspace is not None and bool(self.workspace.predicates.steps)
+        return has_predicates or (self.shows_one_state() and not self.log.read_set.is_empty)
 
     def probe(self) -> VersionProbe | None:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
@@ -493,7 +493,7 @@ class Transaction:
         if self.migration.needs_lock(plan, before):
             yield from self.lock.acquire(WHOLE_DATABASE)
             if self.workspace is not None:  # it lacks what others have written until now
-                yield from self.validate(self.workspace.covers.leave_follower())
+                yield from self.validate(self.workspace.predicates.leave_follower())
 
     def add(self, write: Write) -> None:
         """Append a write."""
@@ -569,9 +569,9 @@ class Transaction:
         earlier = self._earlier_schema
         if self.schema is None and earlier is not None and statement.kind is StatementKind.WRITE:
             write = WritePlan.of(statement, earlier)
-            access = write.access.wide
-            if access.has_known_tables and self._added_names.isdisjoint(
-                write.used_names | access.tables
+            rw_sets = write.rw_sets.wide
+            if rw_sets.has_known_tables and self._added_names.isdisjoint(
+                write.used_names | rw_sets.tables
             ):
                 return earlier
         return (yield from self.own_schema())

@@ -61,7 +61,7 @@ SABOTAGES = {
         on_file("autocommit", "0 SELECT seq FROM sqlite_sequence"),
     ),
     "the leader confirms an error": Sabotage(
-        "_transaction.workspace.prefetch.FetchedCovers.has_follower_rows",
+        "_transaction.workspace.prefetch.FetchedPredicates.has_follower_rows",
         False,
         on_file("serializable", f"1 {WORD}", "0 lag", "shell DELETE FROM word", f"0 {WORD}"),
     ),

@@ -167,7 +167,7 @@ SABOTAGES = {
         ),
     ),
     "first rows make up for changed ones": Sabotage(
-        "_sandbox.loaded_predicates.LoadedCovers.note_write",
+        "_sandbox.loaded_predicates.LoadedPredicates.note_write",
         returns(None),
         history("serializable", "0 DELETE FROM t WHERE id = 1", f"0 {CLAIM}"),
     ),

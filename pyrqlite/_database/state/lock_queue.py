@@ -84,7 +84,7 @@ class LocalQueue:
         self.has_forgotten = False
         # When a ticket has last left, by monotonic().
         self._left_at = 0.0
-        self._has_keeper = False
+        self._is_renewing = False
         self.closed = threading.Event()
 
     def join(
@@ -139,17 +139,17 @@ class LocalQueue:
             self.has_forgotten = False
             return tickets.forget(self._issued, self._tickets)
 
-    def claim_keeper(self) -> bool:
+    def claim_renewal(self) -> bool:
         """Return whether the caller has to start the keeper. Only one caller gets True until it retires."""
         with self._lock:
-            had_keeper, self._has_keeper = self._has_keeper, True
-            return not had_keeper
+            was_renewing, self._is_renewing = self._is_renewing, True
+            return not was_renewing
 
-    def retire_keeper(self, idle_seconds: float | None) -> bool:
+    def retire_renewal(self, idle_seconds: float | None) -> bool:
         """Return whether the keeper has to end: nobody has had a lock for so long. With None it ends anyway."""
         with self._lock:
             if idle_seconds is None or (
                 not self._tickets and monotonic() - self._left_at > idle_seconds
             ):
-                self._has_keeper = False
-            return not self._has_keeper
+                self._is_renewing = False
+            return not self._is_renewing

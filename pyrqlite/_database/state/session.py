@@ -207,7 +207,7 @@ class Session:
     # Whether the connection can still end a transaction. Any thread may call it; it does not keep the connection.
     is_alive: Callable[[], bool] = lambda: True
     # Makes sure that the locks of this process are kept between calls: see `_lease_renewal.py`.
-    start_keeper: Callable[[Session], None] = lambda _: None
+    start_lease_renewal: Callable[[Session], None] = lambda _: None
     conventions: Conventions = PEP_249
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
     has_text_factory: bool = False

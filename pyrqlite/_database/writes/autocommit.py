@@ -45,7 +45,7 @@ from pyrqlite._database.writes.key_reservation import (
 from pyrqlite._database.writes.returning import row_query
 from pyrqlite._database.writes.write_batch import make_batch
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, Access
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.conflicts.regions import SCHEMA, Region
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.effects.change_counters import NO_ROWID
@@ -165,7 +165,7 @@ def _attempt(
         if keyed.unkeyed is not None and len(keyed.unkeyed.numbers) > 1 and not is_queued:
             keyed = yield from avoid_reserved_keys(session, plan, rows, keyed)
         unkeyed, prepared = keyed.unkeyed, prepare(session, keyed.plan, keyed.rows, options)
-    access = prepared.completed.access_for(prepared.given)
+    rw_sets = prepared.completed.rw_sets_for(prepared.given)
     batch = yield from make_batch(session, prepared, options, unkeyed)
     counts, returns_rows = plan.counts, batch.packed is not None
     if is_queued or returns_rows:
@@ -177,7 +177,7 @@ def _attempt(
     endpoint = EXECUTE_RETURNING if returns_rows else EXECUTE
     try:
         answer = yield from send_with_versions(
-            session, batch.items, options, access, schema, form, endpoint
+            session, batch.items, options, rw_sets, schema, form, endpoint
         )
         results = answer.results
         if returns_rows and session.options.exactly_once:
@@ -210,7 +210,7 @@ def _finish_form(plan: WritePlan) -> WriteForm:
         _expected(plan),
         makes_rowid=counts.may_insert,
         resets_rowid=counts.may_insert and counts.is_ambiguous,
-        joins=may_join(plan.schema, plan.access.wide.write_set),
+        joins=may_join(plan.schema, plan.rw_sets.wide.write_set),
     )
     return form
 
@@ -265,7 +265,7 @@ def send_with_versions(
     session: Session,
     items: list[Item],
     options: CallOptions,
-    access: Access,
+    rw_sets: ReadWriteSets,
     schema: Schema | None,
     form: WriteForm,
     endpoint: Endpoint = EXECUTE,
@@ -283,9 +283,9 @@ def send_with_versions(
         endpoint = _with_options(endpoint, options)
     time, timeout = session.database.schema_cache.time_of(schema), options.timeout
     if options.queue:
-        notes = _queued_notes(session, access, time)
+        notes = _queued_notes(session, rw_sets, time)
         return (yield from send_write(session, items, endpoint, timeout, notes, form))
-    write_set, inserted = access.write_set, access.inserted
+    write_set, inserted = rw_sets.write_set, rw_sets.inserted
     relied = None if schema is None or SCHEMA in write_set else time
     try:
         notes = checked_notes(
@@ -327,12 +327,12 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
     )
 
 
-def _queued_notes(session: Session, access: Access, schema_time: int) -> list[Item]:
+def _queued_notes(session: Session, rw_sets: ReadWriteSets, schema_time: int) -> list[Item]:
     """Return the notes of a queued write. They assert nothing, since it is applied even if they fail."""
-    write_set = access.write_set
-    if access.inserted is not None:
+    write_set = rw_sets.write_set
+    if rw_sets.inserted is not None:
         # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
-        write_set |= {Region.unspecified_rows(access.inserted)}
+        write_set |= {Region.unspecified_rows(rw_sets.inserted)}
     notes = checked_notes(session, write_set, version_table.schema_assertion(None, False))
     return [*notes, version_table.raise_all_if_newer(schema_time)]
 

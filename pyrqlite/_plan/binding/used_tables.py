@@ -35,7 +35,7 @@ class Reach(NamedTuple):
         return [each.definition for group in (self.views, self.triggers) for each in group]
 
 
-class Footprint(NamedTuple):
+class UsedTables(NamedTuple):
     """The tables of a statement. All names are folded."""
 
     read: frozenset[str]
@@ -67,7 +67,7 @@ class _Action(NamedTuple):
         return self.verb in ("INSERT", "UPDATE", "DELETE")
 
 
-class Footprints:
+class UsedTablesFinder:
     """Finds the footprints of statements for one schema."""
 
     _lock: Any
@@ -79,7 +79,7 @@ class Footprints:
             fold(each.name): each for on in self._triggers.values() for each in on
         }
         # Several parts of a plan ask for the same statement.
-        self._found = WeakKeyDictionary[Statement, Footprint | None]()
+        self._found = WeakKeyDictionary[Statement, UsedTables | None]()
         self._enforces_foreign_keys = schema.enforces_foreign_keys
         self._tracked, self._has_recursion = schema.tracked, schema.has_recursion
         self._copy = empty_copy("UTF-8")
@@ -89,14 +89,14 @@ class Footprints:
         self._actions: list[_Action] = []
         self._copy.connection.authorizer = _recorder(self._actions)
 
-    def find(self, statement: Statement) -> Footprint | None:
+    def find(self, statement: Statement) -> UsedTables | None:
         """Return the footprint of a statement; None if this SQLite cannot tell it."""
         with self._lock:
             if statement not in self._found:
                 self._found[statement] = self._find(statement)
             return self._found[statement]
 
-    def _find(self, statement: Statement) -> Footprint | None:
+    def _find(self, statement: Statement) -> UsedTables | None:
         if (actions := self._compile(statement)) is None:
             return None
         found = self._reach(actions)
@@ -113,7 +113,7 @@ class Footprints:
         updated = sorted(each.column for each in writes if each.verb == "UPDATE")
         write_count = sum(each.verb != "UPDATE" for each in writes) + bool(updated)
         is_indirect = any(each.is_indirect for each in actions)
-        return Footprint(
+        return UsedTables(
             frozenset(name for name in read if name in self._tables or is_catalog(name)),
             frozenset(written),
             tuple(updated),
@@ -287,9 +287,9 @@ def _recorder(actions: list[_Action]) -> Callable[..., int]:
     return record
 
 
-def footprint(statement: Statement, schema: Schema) -> Footprint | None:
+def used_tables(statement: Statement, schema: Schema) -> UsedTables | None:
     """Return the footprint of a statement for this schema; None if SQLite cannot tell it."""
-    return _footprints(schema).find(statement)
+    return _used_tables(schema).find(statement)
 
 
 def reach(statement: Statement, schema: Schema | None) -> Reach:
@@ -297,7 +297,7 @@ def reach(statement: Statement, schema: Schema | None) -> Reach:
     if schema is None or not (schema.views or schema.triggers):
         return Reach()
     has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
-    if has_rows and (found := footprint(statement, schema)) is not None:
+    if has_rows and (found := used_tables(statement, schema)) is not None:
         return found.reach
     changes = [] if statement.kind is StatementKind.READ else own_changes(statement, schema)
     fired = (each for change in consequences(schema, changes) for each in fired_by(schema, change))
@@ -328,14 +328,14 @@ def relations_in(node: tree.Node) -> set[str]:
 
 def read_columns(statement: Statement, schema: Schema) -> set[tuple[str, str]] | None:
     """Return the tables and columns, folded, that a statement itself reads; None if SQLite cannot tell."""
-    return _footprints(schema).read_columns(statement)
+    return _used_tables(schema).read_columns(statement)
 
 
 def written_by_foreign_keys(text: str, schema: Schema) -> set[str] | None:
     """Return the tables, folded, that ON DELETE and ON UPDATE may write; None if SQLite does not understand it."""
-    return _footprints(schema).written_by_foreign_keys(text)
+    return _used_tables(schema).written_by_foreign_keys(text)
 
 
-def _footprints(schema: Schema) -> Footprints:
-    found: Footprints = schema.keep(Footprints, schema)
+def _used_tables(schema: Schema) -> UsedTablesFinder:
+    found: UsedTablesFinder = schema.keep(UsedTablesFinder, schema)
     return found

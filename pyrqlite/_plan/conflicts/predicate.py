@@ -40,7 +40,7 @@ def picker_of(operands: Sequence[Operand]) -> Picker:
     return lambda values: [each.value(values) for each in operands]
 
 
-class Cover(NamedTuple):
+class Predicate(NamedTuple):
     """The rows of a table that have `values` in `columns`, or that meet a `condition`; with neither, all rows."""
 
     table: str  # folded
@@ -56,7 +56,7 @@ class Cover(NamedTuple):
 
 
 # Takes all five fields as one tuple, and a third of the time.
-make_cover: Callable[[tuple[object, ...]], Cover] = partial(tuple.__new__, Cover)
+make_predicate: Callable[[tuple[object, ...]], Predicate] = partial(tuple.__new__, Predicate)
 
 
 class Limits(NamedTuple):
@@ -165,10 +165,10 @@ class Layout:
         return None if index.partial else tuple(sorted(names))
 
     @cached_property
-    def last_row(self) -> Cover:
+    def last_row(self) -> Predicate:
         """The row that SQLite's next key follows. Also the row -1: a hook cannot tell that key from none."""
         key = quote_name(self.keys[0][0])
-        return Cover(
+        return Predicate(
             self.name,
             condition=f"WHERE {key} IN (-1, (SELECT max({key}) FROM {quote_name(self.name)}))",
         )
@@ -187,13 +187,13 @@ class Layout:
         """Return the identity of a row, and its values in all `keys`."""
         return *self.identity(row), *[value for _, pick in self.key_pickers for value in pick(row)]
 
-    def covers_of(self, row: Row) -> list[Cover]:
+    def predicates_of(self, row: Row) -> list[Predicate]:
         """Return the covers whose only row this is."""
-        covers = []
+        predicates = []
         for key, pick in self.key_pickers:
             if None not in (values := tuple(pick(row))):
-                covers.append(make_cover((self.name, key, values, "", ())))
-        return covers
+                predicates.append(make_predicate((self.name, key, values, "", ())))
+        return predicates
 
     def _fetch_query(
         self, columns: tuple[str, ...], condition: str, limits: Limits, has_exact_reals: bool

@@ -20,7 +20,7 @@ from pyrqlite._plan.binding.where_terms import (
     compare_unconverted,
     operands_of,
 )
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, picker_of
+from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, picker_of
 from pyrqlite._plan.conflicts.regions import BUCKET_MASK, Partition, Region, bucket_sql, has_buckets
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Table
@@ -32,13 +32,13 @@ MOST_KEYS = 100
 # Fetched covers
 
 
-def regions_of(layout: Layout, cover: Cover, rows: Sequence[Row]) -> set[Region]:
+def regions_of(layout: Layout, predicate: Predicate, rows: Sequence[Row]) -> set[Region]:
     """Return the read set of a cover with these rows."""
-    shape, key = layout.shape(cover.columns), layout.by_key
+    shape, key = layout.shape(predicate.columns), layout.by_key
     if key is not None and shape.entrances and len(rows) <= MOST_KEYS:
         found: set[Any] = {*shape.unspecified}
         for partition, pick in shape.entrances:
-            found.add(partition.region_of(pick(cover.values)))
+            found.add(partition.region_of(pick(predicate.values)))
         if not shape.has_primary_key:
             found.update(map(key.region_of, map(layout.primary_key, rows)))
         if None not in found:
@@ -46,23 +46,23 @@ def regions_of(layout: Layout, cover: Cover, rows: Sequence[Row]) -> set[Region]
     return {Region.whole_table(layout.name)}
 
 
-def cover_of_keys(table: Table, keys: range) -> tuple[Cover, set[Region]]:
+def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[Region]]:
     """Return the rows with these rowids, and the regions that change if one appears."""
     assert table.rowid_column is not None
     name = fold(table.name)
     key = Partition.by_key(name)
     condition = f"WHERE {quote_name(table.rowid_column.name)} BETWEEN ?1 AND ?2"
     regions = {key.region(each & BUCKET_MASK) for each in keys[: BUCKET_MASK + 1]}
-    return Cover(name, (), (keys[0], keys[-1]), condition), regions | {key.unspecified}
+    return Predicate(name, (), (keys[0], keys[-1]), condition), regions | {key.unspecified}
 
 
-def existence_of(layout: Layout, cover: Cover | None) -> set[Region]:
+def existence_of(layout: Layout, predicate: Predicate | None) -> set[Region]:
     """Return the regions that change if the row with a unique value is deleted or gets another.
 
-    `cover` has that value, if it is known.
+    `predicate` has that value, if it is known.
     """
-    if cover and layout.by_key and (pick := layout.shape(cover.columns).as_primary_key):
-        number = layout.by_key.bucket_of(pick(cover.values))
+    if predicate and layout.by_key and (pick := layout.shape(predicate.columns).as_primary_key):
+        number = layout.by_key.bucket_of(pick(predicate.values))
         if number is not None:
             return {layout.any_deleted, layout.by_existence.region(number)}
     return {layout.any_deleted, Region.vacated_keys(layout.name)}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pyrqlite._plan.binding.column_values import has_subquery, uses_implicit_rowid
 from pyrqlite._plan.binding.used_tables import reach
-from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import shows_connection
 from pyrqlite._sql.schema import Schema, Table, written_table
@@ -16,7 +16,7 @@ from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import JSON_TABLES, Source, sources_of
 
 # fmt: off
-_ORDINARY_NODES = frozenset({
+_ALLOWED_NODES = frozenset({
     tree.Name, tree.NameList, tree.ObjectName, tree.TypeName,
     tree.Literal, tree.Parameter, tree.Reference, tree.Call, tree.Unary, tree.Binary, tree.Like, tree.Between,
     tree.In, tree.Collate, tree.Cast, tree.Case, tree.When, tree.Parentheses, tree.Subquery, tree.Exists,
@@ -26,20 +26,20 @@ _ORDINARY_NODES = frozenset({
     tree.DefaultValues,
 })
 # fmt: on
-_ORDINARY_JOINS = frozenset({",", "CROSS", "INNER", "LEFT", "OUTER", "JOIN"})
+_ALLOWED_JOINS = frozenset({",", "CROSS", "INNER", "LEFT", "OUTER", "JOIN"})
 _VOLATILE = Source.CLOCK | Source.RANDOM | Source.STATE
 
 
-def is_ordinary(root: tree.Node, schema: Schema | None, access: Access) -> bool:
+def has_complete_read_set(root: tree.Node, schema: Schema | None, rw_sets: ReadWriteSets) -> bool:
     """Return whether a statement is ordinary. Triggers and cascades may take part: they get whole tables."""
     if isinstance(root, tree.Definition | tree.Pragma | tree.Maintenance):
         return True  # it tells only that it has succeeded, and the commit runs it anyway
-    if schema is None or not access.has_known_tables:
+    if schema is None or not rw_sets.has_known_tables:
         return False
-    return all(_is_ordinary_part(node, root, schema) for node in root.walk(tree.Node))
+    return all(_is_allowed_node(node, root, schema) for node in root.walk(tree.Node))
 
 
-def _is_ordinary_part(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
+def _is_allowed_node(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
     match node:
         case tree.Table(name=name) | tree.Target(name=name):
             table = schema.table(name.folded)
@@ -49,10 +49,10 @@ def _is_ordinary_part(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
                 return isinstance(root, tree.Insert)
             return table.kind == "table" and not uses_implicit_rowid(root, table)
         case tree.Source(join=join, using=using):
-            return using is None and _ORDINARY_JOINS.issuperset(join)
+            return using is None and _ALLOWED_JOINS.issuperset(join)
         case tree.From() | tree.Limit():
             return isinstance(root, tree.Query)  # a write would depend on the order of rows
-    return type(node) in _ORDINARY_NODES
+    return type(node) in _ALLOWED_NODES
 
 
 def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
@@ -94,12 +94,12 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
     )
 
 
-def steady_table(root: tree.Node, schema: Schema | None, access: Access) -> str | None:
+def steady_table(root: tree.Node, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
     """Return the target of a write if it copies from no table, and its triggers only write to others."""
-    if schema is None or not isinstance(root, tree.Write) or not access.has_known_tables:
+    if schema is None or not isinstance(root, tree.Write) or not rw_sets.has_known_tables:
         return None
     name = root.target.name.folded
-    triggers = [each.definition for table in access.written for each in schema.triggers_on(table)]
+    triggers = [each.definition for table in rw_sets.written for each in schema.triggers_on(table)]
     is_rewritten = any(
         isinstance(trigger, tree.Unknown)
         or any(target.name.folded == name for target in trigger.walk(tree.Target))
@@ -108,11 +108,13 @@ def steady_table(root: tree.Node, schema: Schema | None, access: Access) -> str 
     return None if is_rewritten or root.has(tree.Table) or name in schema.views else name
 
 
-def shows_implicit_rowid(statement: Statement, schema: Schema | None, access: Access) -> bool:
+def shows_implicit_rowid(
+    statement: Statement, schema: Schema | None, rw_sets: ReadWriteSets
+) -> bool:
     """Return whether a statement or its views may use a rowid that is not a column."""
     return schema is not None and any(
         table.kind == "table" and uses_implicit_rowid(node, table)
-        for table in filter(None, map(schema.table, access.tables))
+        for table in filter(None, map(schema.table, rw_sets.tables))
         for node in with_views(statement, schema)
     )
 

@@ -20,7 +20,7 @@ from pyrqlite._plan.binding.column_values import (
     inserted_rows,
     uses_implicit_rowid,
 )
-from pyrqlite._plan.binding.used_tables import Footprint, footprint
+from pyrqlite._plan.binding.used_tables import UsedTables, used_tables
 from pyrqlite._plan.binding.where_terms import ScopeEntry, own_entries
 from pyrqlite._plan.conflicts.predicate import Layout, Picker, layouts_of, picker_of
 from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS, key_query, match_of
@@ -43,7 +43,7 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.types import Value
 
 
-class Access(NamedTuple):
+class ReadWriteSets(NamedTuple):
     """What a statement reads and writes with given values."""
 
     read_set: frozenset[Region]
@@ -83,28 +83,30 @@ class Access(NamedTuple):
 
 
 # Takes all fields as one tuple, and a third of the time.
-_access: Callable[[tuple[object, ...]], Access] = partial(tuple.__new__, Access)
+_rw_sets: Callable[[tuple[object, ...]], ReadWriteSets] = partial(tuple.__new__, ReadWriteSets)
 # Finds a narrow access by the values of a statement; None if these values allow none.
-_Narrow = Callable[[Sequence[Value]], Access | None]
+_Narrow = Callable[[Sequence[Value]], ReadWriteSets | None]
 
 _ALL = frozenset({EVERYTHING})
 _NOTHING = frozenset[Region]()
-UNKNOWN = Access(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
-NO_ACCESS = Access(_NOTHING, _NOTHING, _NOTHING, _NOTHING)
+UNKNOWN = ReadWriteSets(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
+EMPTY_RW_SETS = ReadWriteSets(_NOTHING, _NOTHING, _NOTHING, _NOTHING)
 # The access of DDL, and of PRAGMA, ANALYZE and REINDEX.
-DEFINITION = Access(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
+DEFINITION = ReadWriteSets(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
 # The access of a read that only DDL can change.
-ONLY_SCHEMA = Access(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHING)
+ONLY_SCHEMA = ReadWriteSets(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHING)
 
 
-class AccessPlan(NamedTuple):
+class ReadWriteSetsPlan(NamedTuple):
     """What is known about the access of a statement before its values are."""
 
-    wide: Access  # whole tables
+    wide: ReadWriteSets  # whole tables
     narrow: _Narrow | None = None
 
 
-def bind_access(statement: Statement, plan: AccessPlan, rows: Sequence[Sequence[Value]]) -> Access:
+def bind_rw_sets(
+    statement: Statement, plan: ReadWriteSetsPlan, rows: Sequence[Sequence[Value]]
+) -> ReadWriteSets:
     """Return the access of a statement that runs once for each row of values, as the application gave them."""
     wide, narrow = plan
     if narrow is None:
@@ -118,30 +120,30 @@ def bind_access(statement: Statement, plan: AccessPlan, rows: Sequence[Sequence[
     read_set: set[Region] = set()
     write_set: set[Region] = set()
     for row in rows:
-        access = narrow(row) or wide
-        read_set |= access.read_set
-        write_set |= access.write_set
-        if access.inserted is not None:  # SQLite tells only the last key that it has made
-            write_set.add(Region.unspecified_rows(access.inserted))
+        rw_sets = narrow(row) or wide
+        read_set |= rw_sets.read_set
+        write_set |= rw_sets.write_set
+        if rw_sets.inserted is not None:  # SQLite tells only the last key that it has made
+            write_set.add(Region.unspecified_rows(rw_sets.inserted))
     return wide._replace(read_set=frozenset(read_set), write_set=frozenset(write_set))
 
 
-def plan_access(statement: Statement, schema: Schema | None) -> AccessPlan:
+def plan_rw_sets(statement: Statement, schema: Schema | None) -> ReadWriteSetsPlan:
     """Return what follows from a statement and a schema for any values."""
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
-        return AccessPlan(_access_of_definition(statement.tree))
-    return AccessPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
+        return ReadWriteSetsPlan(_rw_sets_of_definition(statement.tree))
+    return ReadWriteSetsPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
 
 
-def access_of_key_check(child: str, schema: Schema | None) -> Access:
+def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
     """Return the access of PRAGMA foreign_key_check for one table: that, and its parents."""
     if schema is None or (table := schema.tables.get(fold(child))) is None:
         return UNKNOWN
     tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
-    return Access(frozenset(map(Region.whole_table, tables)), _NOTHING, tables, _NOTHING)
+    return ReadWriteSets(frozenset(map(Region.whole_table, tables)), _NOTHING, tables, _NOTHING)
 
 
-def _access_of_definition(node: tree.Node) -> Access:
+def _rw_sets_of_definition(node: tree.Node) -> ReadWriteSets:
     match node:
         case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
             # Until the commit, other clients write the regions of the old name.
@@ -153,10 +155,10 @@ def _access_of_definition(node: tree.Node) -> Access:
     return DEFINITION
 
 
-def _plan_rows(statement: Statement, schema: Schema) -> AccessPlan:
-    found = footprint(statement, schema)
+def _plan_rows(statement: Statement, schema: Schema) -> ReadWriteSetsPlan:
+    found = used_tables(statement, schema)
     if found is None:
-        return AccessPlan(UNKNOWN)
+        return ReadWriteSetsPlan(UNKNOWN)
     tables = found.read | found.written
     read_set = frozenset(map(Region.whole_table, tables))
     write_set = {
@@ -164,11 +166,13 @@ def _plan_rows(statement: Statement, schema: Schema) -> AccessPlan:
         *map(Region.unspecified_rows, found.written),
         *(Partition.by_existence(name).unspecified for name in found.vacated),
     }
-    wide = Access(read_set, frozenset(write_set), tables, found.written)
-    return AccessPlan(wide, _narrow(statement.tree, schema, found, wide))
+    wide = ReadWriteSets(read_set, frozenset(write_set), tables, found.written)
+    return ReadWriteSetsPlan(wide, _narrow(statement.tree, schema, found, wide))
 
 
-def _narrow(node: tree.Node, schema: Schema, found: Footprint, wide: Access) -> _Narrow | None:
+def _narrow(
+    node: tree.Node, schema: Schema, found: UsedTables, wide: ReadWriteSets
+) -> _Narrow | None:
     # Views, triggers, cascades and subqueries use rows that the statement's condition does not describe.
     if not found.is_direct or has_subquery(node):
         return None
@@ -211,7 +215,7 @@ def _enter(regions: set[Region], entrances: Sequence[_Entrance], values: Sequenc
             regions.add((is_known and lookup.region_of(known)) or lookup.unspecified)
 
 
-def _narrow_insert(insert: tree.Insert, target: Layout, wide: Access) -> _Narrow | None:
+def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> _Narrow | None:
     rows = inserted_rows(insert, target.table)
     if rows is None or uses_implicit_rowid(insert.returning, target.table):
         return None
@@ -222,7 +226,7 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: Access) -> _Narrow
     always, all_rows = frozenset({whole} if key else {whole, unspecified}), frozenset({whole})
     tables, written = wide.tables, wide.written
 
-    def narrow(values: Sequence[Value]) -> Access | None:
+    def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
         # A duplicate needs no read set: the commit itself fails on it.
         read_set, write_set, inserted = _NOTHING, {*always}, None
         for pick in keys:
@@ -236,7 +240,7 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: Access) -> _Narrow
             return wide._replace(read_set=read_set)
         if entrances:
             _enter(write_set, entrances, values)
-        return _access((read_set, frozenset(write_set), tables, written, None, (), inserted))
+        return _rw_sets((read_set, frozenset(write_set), tables, written, None, (), inserted))
 
     names = {name for each in (key, *target.lookups) if each for name in each.names}
     operands = [row[name] for row in rows for name in names]
@@ -250,8 +254,8 @@ def _narrow_change(
     write: tree.Update | tree.Delete,
     entry: ScopeEntry,
     target: Layout,
-    found: Footprint,
-    wide: Access,
+    found: UsedTables,
+    wide: ReadWriteSets,
 ) -> _Narrow | None:
     match = match_of(entry, target)
     if match is None or match.partition is not target.by_key:
@@ -279,7 +283,7 @@ def _narrow_change(
     always = frozenset({Region.whole_table(target.name), *map(Region.vacated_keys, found.vacated)})
     is_delete = isinstance(write, tree.Delete)
 
-    def narrow(values: Sequence[Value]) -> Access | None:
+    def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
         if (buckets := match.buckets(values)) is None:
             return None
         read_set, write_set = {unspecified}, {*always}
@@ -290,7 +294,9 @@ def _narrow_change(
                 write_set.add(target.by_existence.region(number))
         if entrances:
             _enter(write_set, entrances, values)
-        return _access((frozenset(read_set), frozenset(write_set), tables, written, None, (), None))
+        return _rw_sets(
+            (frozenset(read_set), frozenset(write_set), tables, written, None, (), None)
+        )
 
     return narrow
 
@@ -299,7 +305,7 @@ def _narrow_change(
 
 
 def _narrow_query(
-    query: tree.Query, tables: Mapping[ScopeEntry, Layout], wide: Access
+    query: tree.Query, tables: Mapping[ScopeEntry, Layout], wide: ReadWriteSets
 ) -> _Narrow | None:
     if any(uses_implicit_rowid(query, layout.table) for layout in tables.values()):
         return None
@@ -309,7 +315,7 @@ def _narrow_query(
     text, partitions = found
     unspecified = frozenset(each.unspecified for each in (match.partition, *partitions))
 
-    def narrow(values: Sequence[Value]) -> Access | None:
+    def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
         if (buckets := match.buckets(values)) is None:
             return None
         read_set, keys = unspecified.union(map(match.partition.region, buckets)), None
@@ -322,6 +328,6 @@ def _narrow_query(
             if bound.templates:
                 return None  # the server would take a text for a blob
             keys = item(text, bound.values)
-        return _access((read_set, _NOTHING, wide.tables, _NOTHING, keys, partitions, None))
+        return _rw_sets((read_set, _NOTHING, wide.tables, _NOTHING, keys, partitions, None))
 
     return narrow

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._plan.binding.system_table_names import LAST_ROWID, create
-from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql import tree
@@ -151,5 +151,5 @@ def appended_table(statement: Statement, schema: Schema | None) -> str | None:
         return None
     if node.columns is not None and any(map(table.is_rowid, node.columns.folded)):
         return None
-    found, name = footprint(statement, schema), fold(table.name)
+    found, name = used_tables(statement, schema), fold(table.name)
     return None if found is None or name in found.rekeyed | found.deleted else name

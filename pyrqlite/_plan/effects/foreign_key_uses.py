@@ -12,7 +12,7 @@ from pyrqlite._plan.binding.cascades import (
     fired_by,
     may_remove,
 )
-from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -64,7 +64,7 @@ def _write_uses_keys(write: Statement, schema: Schema) -> bool:
     if any(_meets_key(change, schema) for change in linked):
         return True
     # If a key names no unique columns of its parent, SQLite cannot even compile the write.
-    return bool(linked) and footprint(write, schema) is None
+    return bool(linked) and used_tables(write, schema) is None
 
 
 def _is_linked(name: str, schema: Schema) -> bool:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
-from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
@@ -169,7 +169,7 @@ def has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) ->
 
 def _may_take_other_keys(statement: Statement, table: Table, schema: Schema) -> bool:
     """Return whether an upsert or a trigger may give a row a key that is reserved for another one."""
-    found = footprint(statement, schema)
+    found = used_tables(statement, schema)
     return found is None or fold(table.name) in found.rekeyed
 
 

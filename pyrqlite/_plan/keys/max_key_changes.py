@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.statement_shape import resolution
-from pyrqlite._plan.binding.used_tables import footprint
+from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._plan.conflicts.regions import EVERYTHING
 from pyrqlite._plan.keys.key_injection import SEQUENCES, has_plain_rows, inserted_columns
 from pyrqlite._sql import tree
@@ -54,7 +54,7 @@ def plan_key_changes(statement: Statement, schema: Schema | None) -> KeyChangesP
     if statement.kind is not StatementKind.WRITE:
         return KeyChangesPlan(NO_CHANGES)
     node = statement.tree
-    found = None if schema is None else footprint(statement, schema)
+    found = None if schema is None else used_tables(statement, schema)
     if found is None or SEQUENCES in found.written or isinstance(node, tree.Unknown):
         return KeyChangesPlan(ANY_KEYS)
     table = written_table(statement, schema)

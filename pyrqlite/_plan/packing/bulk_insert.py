@@ -22,7 +22,7 @@ from pyrqlite._plan.binding.cascades import (
     may_remove,
     may_remove_parent,
 )
-from pyrqlite._plan.binding.used_tables import footprint, reach
+from pyrqlite._plan.binding.used_tables import reach, used_tables
 from pyrqlite._plan.keys.key_injection import SEQUENCES, UnkeyedInsert, key_past_reserved, with_key
 from pyrqlite._protocol.messages import dumps
 from pyrqlite._sql import tree
@@ -71,7 +71,7 @@ def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
     triggers = [each.definition for each in reach(statement, schema).triggers]
     if not all(isinstance(each, tree.CreateTrigger) for each in triggers):
         return False
-    found = footprint(statement, schema)
+    found = used_tables(statement, schema)
     if found is not None and SEQUENCES in found.read:
         return False
     if not schema.enforces_foreign_keys:

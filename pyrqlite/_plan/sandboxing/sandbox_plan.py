@@ -18,13 +18,13 @@ from pyrqlite._plan.binding.column_values import (
     inserted_rows,
     names_in,
 )
-from pyrqlite._plan.binding.used_tables import Footprint, footprint, reach
+from pyrqlite._plan.binding.used_tables import UsedTables, reach, used_tables
 from pyrqlite._plan.conflicts.predicate import Layout, Picker, Row, layouts_of, picker
 from pyrqlite._plan.conflicts.regions import EVERYTHING
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import inserted_columns
 from pyrqlite._plan.sandboxing.scans import Scan, Scans
-from pyrqlite._plan.sandboxing.supported_sql import check_alike, check_parent_keys, check_upsert
+from pyrqlite._plan.sandboxing.supported_sql import check_parent_keys, check_supported, check_upsert
 from pyrqlite._plan.sandboxing.supported_writes import (
     check_resolutions,
     check_write,
@@ -114,7 +114,7 @@ def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) 
     may_skip = "IGNORE" in resolutions or any(trigger.ignores for trigger in triggers)
     shows = Shows.ROWS if may_skip else _shows(node, target.table, scans)
     if shows is Shows.EXISTENCE and not _has_certain_keys(
-        node, target, footprint(statement, schema)
+        node, target, used_tables(statement, schema)
     ):
         shows = Shows.ROWS
     has_side_effects = bool(triggers) or len(written) > 1
@@ -139,8 +139,8 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
 
     Both SQLites have all their rows, the same rowids and no statistics. So it may depend on the order of rows.
     """
-    node, layouts, found = statement.tree, layouts_of(schema), footprint(statement, schema)
-    check_alike(node)
+    node, layouts, found = statement.tree, layouts_of(schema), used_tables(statement, schema)
+    check_supported(node)
     if found is None or not found.is_direct:
         raise NeedsServer(
             "it uses a view, a trigger or WITH in a way that the driver cannot follow"
@@ -181,7 +181,7 @@ def _shows(write: tree.Write, table: Table, scans: Scans) -> Shows:
     return Shows.ROWS
 
 
-def _has_certain_keys(write: tree.Write, target: Layout, found: Footprint | None) -> bool:
+def _has_certain_keys(write: tree.Write, target: Layout, found: UsedTables | None) -> bool:
     """Return whether the unique values that a write leaves in its table do not depend on other columns.
 
     Else a trigger might delete the row before it is counted, or `SET id = n` move it away from a later UPDATE.
@@ -256,7 +256,7 @@ def changed_columns(
     return dict.fromkeys(written)
 
 
-class Seed(NamedTuple):
+class CachedRead(NamedTuple):
     """What the rows of a plain query of one table can give to the sandbox."""
 
     scan: Scan
@@ -267,10 +267,10 @@ class Seed(NamedTuple):
     # Takes the columns of its result from a fetched row, if the query does no more than show these.
     shown: Picker | None = None
     # What the whole row gives, if that is fetched with the query.
-    of_fetch: Seed | None = None
+    of_fetch: CachedRead | None = None
 
 
-def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
+def plan_cached_read(statement: Statement, plan: SandboxPlan) -> CachedRead | None:
     """Return how a query seeds the sandbox; None if its rows are not simply rows of a table."""
     query = statement.tree
     match query, plan.scans:
@@ -283,14 +283,14 @@ def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
     if not isinstance(source.relation, tree.Table) or source.relation.name.folded != layout.name:
         return None
     alias, names = (source.alias or source.relation.name).folded, list[str]()
-    of_fetch = Seed(scan, itemgetter(slice(None)), None, is_only_by_key=True)
+    of_fetch = CachedRead(scan, itemgetter(slice(None)), None, is_only_by_key=True)
     for each in select.columns:
         if isinstance(each, tree.Star):
             names += [fold(column.name) for column in layout.table.columns]
         elif column := column_of(each.value, layout.table, alias):
             names.append(fold(column.name))
         else:
-            return Seed(scan, None, None, False, None, of_fetch)  # it may be an aggregate
+            return CachedRead(scan, None, None, False, None, of_fetch)  # it may be an aggregate
 
     def places(columns: Sequence[str]) -> Picker | None:
         return picker(map(names.index, columns)) if {*columns} <= {*names} else None
@@ -300,7 +300,7 @@ def plan_seed(statement: Statement, plan: SandboxPlan) -> Seed | None:
     is_complete = _is_only_by_key(scan, select.where) and _keeps_first_row(query.limit)
     is_part = is_complete and not (select.having or query.order) and {*names} <= {*layout.columns}
     shown = layout.picker(names) if is_part else None
-    return Seed(scan, places(layout.columns), key, is_complete, shown, of_fetch)
+    return CachedRead(scan, places(layout.columns), key, is_complete, shown, of_fetch)
 
 
 def _keeps_first_row(limit: tree.Limit | None) -> bool:

@@ -29,9 +29,16 @@ from pyrqlite._plan.binding.where_terms import (
     with_inner,
     without_parentheses,
 )
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, Picker, Row, make_cover, picker_of
+from pyrqlite._plan.conflicts.predicate import (
+    Layout,
+    Picker,
+    Predicate,
+    Row,
+    make_predicate,
+    picker_of,
+)
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.sandboxing.supported_sql import check_alike
+from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
@@ -56,7 +63,7 @@ class Scan:
 
     layout: Layout
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
-    condition: str = ""  # as in a `Cover`, if it may select fewer rows than the terms
+    condition: str = ""  # as in a `Predicate`, if it may select fewer rows than the terms
     arguments: Sequence[Operand] = ()  # of the condition
     # The condition ends with an open LIMIT. A cover takes more rows: the transaction may have changed some.
     limit: Operand | None = None
@@ -103,13 +110,13 @@ class Scan:
         """Its terms that are links."""
         return [term for term in self.terms.values() if isinstance(term, Link)]
 
-    def only_cover(self, values: Row) -> Cover | None:
+    def only_predicate(self, values: Row) -> Predicate | None:
         """Return its cover if these values of the statement give one key; else None."""
         if self.is_by_key and (found := tuple(self.pick(values))):
             for value in found:
                 if value is None or type(value) is float:
                     return None
-            return make_cover((self.layout.name, self.columns, found, "", ()))
+            return make_predicate((self.layout.name, self.columns, found, "", ()))
         return None
 
 
@@ -148,7 +155,7 @@ class Scans:
         self._check_rowids(node, fired_on)
 
     def _check(self, node: tree.Node) -> None:
-        check_alike(node)
+        check_supported(node)
 
     def _visit(self, root: tree.Node, scope: Scope | None) -> None:
         """Add the scans of a node and of all inside it."""

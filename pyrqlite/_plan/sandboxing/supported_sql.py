@@ -28,7 +28,7 @@ FUNCTIONS = words(
 )
 
 
-def is_alike_definition(node: tree.Node) -> bool:
+def is_supported_definition(node: tree.Node) -> bool:
     """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
     match node:
         case tree.AlterTable(action=action):  # only the latest versions know the other forms
@@ -47,7 +47,7 @@ def is_alike_definition(node: tree.Node) -> bool:
     return not isinstance(node, tree.Unknown)
 
 
-def check_alike(node: tree.Node) -> None:
+def check_supported(node: tree.Node) -> None:
     """Raise NeedsServer if the two SQLites may differ in a statement."""
     for each in node.walk(tree.Node):
         match each:
@@ -94,7 +94,7 @@ def reads_clock(function: str, arguments: Sequence[Value]) -> bool:
     return not times or any(meaning_of(each) in CURRENT_TIME for each in times)
 
 
-def is_call_alike(function: str, arguments: Sequence[Value], result: Value) -> bool:
+def is_supported_call(function: str, arguments: Sequence[Value], result: Value) -> bool:
     """Return whether the server would have the same result for one of the GUARDED_FUNCTIONS."""
     if bytes in map(type, arguments):  # in apsw's build no pattern matches a blob
         return False

@@ -29,7 +29,7 @@ class DeferredCopies:
         """Leave a write out of dry runs."""
         write.is_deferred = True
         self._writes.append(write)
-        self._tables |= write.access.written - {SEQUENCES}
+        self._tables |= write.rw_sets.written - {SEQUENCES}
 
     def follow(self, plan: Plan) -> None:
         """Take the next statement. If it may see the copied rows, dry runs copy them from now on."""
@@ -47,13 +47,13 @@ class DeferredCopies:
         self._writes, self._tables = [], set()
 
     def _may_see_rows(self, plan: Plan) -> bool:
-        node, access = plan.statement.tree, plan.access.wide
+        node, rw_sets = plan.statement.tree, plan.rw_sets.wide
         if isinstance(node, tree.Pragma):
             return sees_writes(plan.statement) and not shows_schema(plan.statement)
         if isinstance(node, tree.Definition):
             return isinstance(node, tree.CreateTableAs)
         return (
-            not access.has_known_tables
-            or not self._tables.isdisjoint(access.tables)
+            not rw_sets.has_known_tables
+            or not self._tables.isdisjoint(rw_sets.tables)
             or SEQUENCES in names_in(node)
         )

@@ -17,7 +17,7 @@ from pyrqlite._plan.conflicts.regions import (
     short_read_set,
 )
 from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._transaction.log.steps import CoverStep, Step
+from pyrqlite._transaction.log.steps import PredicateStep, Step
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
 # The server then scans all buckets of each.
@@ -174,8 +174,8 @@ class ReadSet:
         """Return the regions with a whole table in place of the many that its covers have."""
         of_tables: dict[str, set[Region]] = {}
         for step in self.steps(Reliance.SHOWN):
-            if type(step) is CoverStep:
-                of_tables.setdefault(step.cover.table, set()).update(step.regions)
+            if type(step) is PredicateStep:
+                of_tables.setdefault(step.predicate.table, set()).update(step.regions)
         for table, found in of_tables.items():
             if len(found) > MOST_BUCKETS:
                 regions = regions - found | {Region.whole_table(table)}

@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pyrqlite._plan.conflicts.predicate import Cover, Row
-from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._plan.conflicts.predicate import Predicate, Row
+from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._transaction.log.steps import Step
 
 # A connection that only reads may never commit.
@@ -15,7 +15,7 @@ _MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
 
 
 @dataclass(slots=True)
-class SeedRows:
+class CachedRows:
     """The rows of a cover. They hold as long as the read that has brought them holds with its first time."""
 
     rows: Sequence[Row]
@@ -24,26 +24,28 @@ class SeedRows:
 
 
 # A seed, the values of its query, the rows that it has found, and their bytes.
-_SeedRead = tuple[Seed, Row, SeedRows, int]
+_UnindexedRead = tuple[CachedRead, Row, CachedRows, int]
 
 
-class Seeds:
+class RowCache:
     """The latest reads of a transaction. They are not looked at before a write misses a cover."""
 
     def __init__(self) -> None:
-        self._reads: deque[_SeedRead] = deque()
+        self._reads: deque[_UnindexedRead] = deque()
         self._rows = self._bytes = 0  # of these reads
-        self._known: dict[Cover, SeedRows] = {}
+        self._known: dict[Predicate, CachedRows] = {}
         self._known_bytes = 0
         # For the key of a row that was read in part: the keys of all rows of that read.
-        self._siblings: dict[Cover, list[Cover]] = {}
+        self._siblings: dict[Predicate, list[Predicate]] = {}
 
-    def add(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
+    def add(
+        self, cached_read: CachedRead, values: Row, rows: Sequence[Row], read: Step, size: int
+    ) -> None:
         """Keep the rows of a query, which have about so many bytes."""
         if size > _MOST_BYTES:
             return
-        found = SeedRows(rows[:_MOST_ROWS], read, read.time)
-        self._reads.append((seed, values, found, size))
+        found = CachedRows(rows[:_MOST_ROWS], read, read.time)
+        self._reads.append((cached_read, values, found, size))
         self._rows += len(found.rows) or 1
         self._bytes += size
         if self._bytes + self._known_bytes > _MOST_BYTES:
@@ -53,37 +55,41 @@ class Seeds:
             self._rows -= len(oldest.rows) or 1
             self._bytes -= size
 
-    def get(self, cover: Cover) -> SeedRows | None:
+    def get(self, predicate: Predicate) -> CachedRows | None:
         """Return the rows of a cover, if a read has brought them."""
         while self._reads:
             self._index(*self._reads.popleft())
         self._known_bytes += self._bytes
         self._rows = self._bytes = 0
-        return self._known.get(cover)
+        return self._known.get(predicate)
 
-    def with_siblings(self, covers: Sequence[Cover]) -> Sequence[Cover]:
+    def with_siblings(self, predicates: Sequence[Predicate]) -> Sequence[Predicate]:
         """Add, once, the rows that were read with these. A program that changes one often changes all."""
         if not self._siblings:
-            return covers
-        found = [*covers]
-        for cover in covers:
-            for each in self._siblings.get(cover, ()):
+            return predicates
+        found = [*predicates]
+        for predicate in predicates:
+            for each in self._siblings.get(predicate, ()):
                 self._siblings.pop(each, None)
                 found.append(each)
         return found
 
-    def _index(self, seed: Seed, values: Row, found: SeedRows, _size: int) -> None:
-        layout = seed.scan.layout
+    def _index(self, cached_read: CachedRead, values: Row, found: CachedRows, _size: int) -> None:
+        layout = cached_read.scan.layout
         if not found.rows:
-            if seed.is_only_by_key and (cover := seed.scan.only_cover(values)):
-                self._known[cover] = found
-        elif seed.row is not None:
+            if cached_read.is_only_by_key and (
+                predicate := cached_read.scan.only_predicate(values)
+            ):
+                self._known[predicate] = found
+        elif cached_read.row is not None:
             for shown in found.rows:
-                row = tuple(seed.row(shown))
-                alone = SeedRows([row], found.read, found.time)
-                for cover in layout.covers_of(row):
-                    self._known[cover] = alone
-        elif seed.key is not None:
-            keys = map(tuple, map(seed.key, found.rows))
-            covers = [Cover(layout.name, layout.keys[0], key) for key in keys if None not in key]
-            self._siblings.update(dict.fromkeys(covers, covers))
+                row = tuple(cached_read.row(shown))
+                alone = CachedRows([row], found.read, found.time)
+                for predicate in layout.predicates_of(row):
+                    self._known[predicate] = alone
+        elif cached_read.key is not None:
+            keys = map(tuple, map(cached_read.key, found.rows))
+            predicates = [
+                Predicate(layout.name, layout.keys[0], key) for key in keys if None not in key
+            ]
+            self._siblings.update(dict.fromkeys(predicates, predicates))

@@ -9,13 +9,13 @@ from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.binding.used_tables import is_catalog
 from pyrqlite._plan.conflicts.predicate import Row
-from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS, ONLY_SCHEMA, Access
+from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA, ReadWriteSets
 from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.keys.key_injection import SEQUENCES
 from pyrqlite._plan.keys.max_key_changes import NO_CHANGES
 from pyrqlite._plan.plan import Plan, ReadPlan
 from pyrqlite._plan.provisional_values import ColumnName, provisional_columns
-from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.endpoints import NO_PRAGMAS
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold
@@ -23,7 +23,7 @@ from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.deferred_copies import DeferredCopies
 from pyrqlite._transaction.log.known_keys import GivenKeys, OwnKeys
 from pyrqlite._transaction.log.read_set import ASSUMED, SHOWN, ReadSet
-from pyrqlite._transaction.log.row_cache import Seeds
+from pyrqlite._transaction.log.row_cache import RowCache
 from pyrqlite._transaction.log.schema_snapshot import UsedSchema
 from pyrqlite._transaction.log.steps import NODE_ERRORS, SavepointStep, Step, Write
 from pyrqlite._transport.sans_io import Flow
@@ -60,7 +60,7 @@ class ReplicaReads(Protocol):
         log: Log,
         plan: ReadPlan,
         query: Query,
-        access: Access,
+        rw_sets: ReadWriteSets,
         options: CallOptions,
         *,
         needs_one_time: bool,
@@ -97,7 +97,7 @@ class Log:
         self.last_ddl: Write | None = None
         self.changes_schema = False
         # All steps were ordinary, also those that do not count any more.
-        self.is_ordinary = True
+        self.has_complete_read_set = True
         # A node or a file that may lack a write has answered a read.
         self.has_read_follower = False
         self.replica_reads = replica_reads
@@ -105,7 +105,7 @@ class Log:
         self.has_pragma = False
         # They hold for all writes. With foreign keys off, `checks_keys` has the commit check those.
         self.pragmas, self.checks_keys = NO_PRAGMAS, False
-        self.seeds = Seeds()
+        self.row_cache = RowCache()
         self.deferred = DeferredCopies()
         self.keys = OwnKeys()
         # The columns into which triggers have stored values that the commit replaces.
@@ -165,8 +165,8 @@ class Log:
 
     def add_read(self, step: Step, keys: Sequence[Row] = (), *, is_partial: bool = False) -> None:
         """Append a read that the server has answered. See `add_result`."""
-        if self.changes_schema or not step.is_ordinary:
-            step.is_ordinary, self.is_ordinary = False, False
+        if self.changes_schema or not step.has_complete_read_set:
+            step.has_complete_read_set, self.has_complete_read_set = False, False
         self.steps.append(step)
         self.add_result(step, keys, is_wide=step.is_error, is_partial=is_partial)
         if len(self.steps) > _MOST_READ_ONLY_STEPS:
@@ -179,7 +179,7 @@ class Log:
     def merge_reads(self, regions: frozenset[Region], times: Iterable[int]) -> None:
         """Add reads of these regions at these times, and replace all steps by their regions."""
         for time in times:
-            self.read_set.add(Step("", NO_ACCESS, time=time), regions, SHOWN)
+            self.read_set.add(Step("", EMPTY_RW_SETS, time=time), regions, SHOWN)
         self._merge()
 
     def add_error(self, step: Step, error: DatabaseError) -> None:
@@ -188,8 +188,8 @@ class Log:
             return
         step.is_error = True
         # If the local SQLite understands the statement, a trigger may have raised an error of this class.
-        if isinstance(error, ProgrammingError) and EVERYTHING in step.access.tables:
-            step.access = ONLY_SCHEMA
+        if isinstance(error, ProgrammingError) and EVERYTHING in step.rw_sets.tables:
+            step.rw_sets = ONLY_SCHEMA
         self.add_read(step)
 
     def add_step(self, step: Step) -> None:
@@ -199,29 +199,29 @@ class Log:
 
     def add_write(self, write: Write) -> None:
         """Append a successful write."""
-        access = write.access
+        rw_sets = write.rw_sets
         self.steps.append(write)
-        self._tables_of_writes |= access.tables
+        self._tables_of_writes |= rw_sets.tables
         if write.read is not None:
             self._followed_writes = len(self.writes)
         if write.is_volatile or (
-            self._volatile_tables and write.is_dml and self.shows_volatile(access)
+            self._volatile_tables and write.is_dml and self.shows_volatile(rw_sets)
         ):
-            self._volatile_tables |= access.written - {write.steady_table}
+            self._volatile_tables |= rw_sets.written - {write.steady_table}
         self.writes.append(write)
         self.has_used_data = True
-        self.is_ordinary &= write.is_ordinary
+        self.has_complete_read_set &= write.has_complete_read_set
         if write.definition is not None:
             self.last_ddl, self.changes_schema = write, True
         elif not write.is_dml:
             self.has_pragma = True
-        self._written_tables |= access.written
+        self._written_tables |= rw_sets.written
         if write.key_changes is not NO_CHANGES:
-            self.keys.add(write.key_changes, access.write_set)
-        for region in access.write_set:
+            self.keys.add(write.key_changes, rw_sets.write_set)
+        for region in rw_sets.write_set:
             self._write_set[region] = None
-        if access.inserted is not None:
-            self._write_set[Region.unspecified_rows(access.inserted)] = None
+        if rw_sets.inserted is not None:
+            self._write_set[Region.unspecified_rows(rw_sets.inserted)] = None
 
     def forget_reads(self, start: int) -> None:
         """Let nothing rest on the steps from this place on. The program has not been told of them."""
@@ -233,13 +233,15 @@ class Log:
         """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
         self.read_set.add(step, regions, ASSUMED)
 
-    def add_seed(self, seed: Seed, values: Row, rows: Sequence[Row], read: Step, size: int) -> None:
+    def cache_read(
+        self, cached_read: CachedRead, values: Row, rows: Sequence[Row], read: Step, size: int
+    ) -> None:
         """Keep the rows of a plain read for the workspace. They have about so many bytes."""
-        self.seeds.add(seed, values, rows, read, size)
+        self.row_cache.add(cached_read, values, rows, read, size)
 
-    def forget_seeds(self) -> None:
+    def clear_row_cache(self) -> None:
         """Drop the rows that were kept for the workspace."""
-        self.seeds = Seeds()
+        self.row_cache = RowCache()
 
     def defer(self, write: Write) -> None:
         """Leave the next write out of dry runs."""
@@ -252,17 +254,17 @@ class Log:
         if self.provisional or (write.is_volatile and not has_read_no_clock):
             self.provisional = provisional_columns(plan, self.provisional)
 
-    def shows_volatile(self, access: Access) -> bool:
+    def shows_volatile(self, rw_sets: ReadWriteSets) -> bool:
         """Return whether a statement after the writes may see values that differ in each run."""
-        if EVERYTHING in self._volatile_tables or not access.has_known_tables:
+        if EVERYTHING in self._volatile_tables or not rw_sets.has_known_tables:
             return bool(self._volatile_tables)
-        return not self._volatile_tables.isdisjoint(access.tables)
+        return not self._volatile_tables.isdisjoint(rw_sets.tables)
 
     def returns_volatile(self, write: Write) -> bool:
         """Return whether the RETURNING of the next write may differ in each run."""
         if write.steady_table is not None:
             return not self._volatile_tables.isdisjoint((EVERYTHING, write.steady_table))
-        return write.is_volatile or self.shows_volatile(write.access)
+        return write.is_volatile or self.shows_volatile(write.rw_sets)
 
     @property
     def statements(self) -> list[Step]:
@@ -289,10 +291,10 @@ class Log:
         self._merge()
 
     def _merge(self) -> None:
-        self.compacted = Step("", NO_ACCESS, is_repeatable=False)
+        self.compacted = Step("", EMPTY_RW_SETS, is_repeatable=False)
         self.read_set.merge(self.compacted)
         names = [savepoint.name for savepoint in self.savepoints]
-        self.steps, self.savepoints, self.seeds = [], [], Seeds()
+        self.steps, self.savepoints, self.row_cache = [], [], RowCache()
         for name in names:
             self.savepoint(name)
 
@@ -326,35 +328,35 @@ class Log:
     ) -> None:
         """Have the commit validate what the server has told about a step.
 
-        `keys` are the rows of the query `step.access.keys`. If it `is_wide`, it may depend on any row of its
+        `keys` are the rows of the query `step.rw_sets.keys`. If it `is_wide`, it may depend on any row of its
         tables, as errors do. If it `is_partial`, only the rows that the transaction has written must stay as they
         were, as at READ COMMITTED.
         """
         self._keep_rows(step)
-        access, before = step.access, _NO_REGIONS
+        rw_sets, before = step.rw_sets, _NO_REGIONS
         if step.follows_writes:
             self._followed_writes = len(self.writes)
-            if not all(map(is_catalog, access.tables)):
+            if not all(map(is_catalog, rw_sets.tables)):
                 # It may show what the writes have read, in what they have written.
                 before = before.union(
-                    *(each.access.read_set for each in self.writes if not each.is_deferred)
+                    *(each.rw_sets.read_set for each in self.writes if not each.is_deferred)
                 )
-            is_partial &= not access.wide <= before
+            is_partial &= not rw_sets.wide <= before
             is_wide |= self.changes_schema  # others do not note new indexes or columns
         step.skips_writes = bool(self.writes) and not step.follows_writes
         if is_partial:
             regions, step.is_repeatable = before, False
         elif is_wide:
-            regions = before | access.wide
+            regions = before | rw_sets.wide
         else:
-            regions = access.with_keys(keys) if keys else access.read_set
+            regions = rw_sets.with_keys(keys) if keys else rw_sets.read_set
             regions = regions | before if before else regions
-        if access.keys is not None and (is_partial or is_wide):
-            step.access = access._replace(keys=None)
+        if rw_sets.keys is not None and (is_partial or is_wide):
+            step.rw_sets = rw_sets._replace(keys=None)
         if step.follows_writes:
-            regions = regions.union(self._sequences_in(regions, access))
+            regions = regions.union(self._sequences_in(regions, rw_sets))
         self._has_results = self.has_used_data = True
-        self.keys.has_read_sequences |= SEQUENCES in access.tables
+        self.keys.has_read_sequences |= SEQUENCES in rw_sets.tables
         self.read_set.add(step, regions, SHOWN)
 
     def _keep_rows(self, step: Step) -> None:
@@ -369,11 +371,11 @@ class Log:
         ):
             step.seal()
 
-    def _sequences_in(self, regions: frozenset[Region], access: Access) -> Iterator[Region]:
+    def _sequences_in(self, regions: frozenset[Region], rw_sets: ReadWriteSets) -> Iterator[Region]:
         """A dry run that depends on a whole table of its writes may show the keys that SQLite has made for it."""
         if (schema := self.schema.base) is None:
             return
-        for name in self._tables_of_writes | access.written:
+        for name in self._tables_of_writes | rw_sets.written:
             table = schema.tables.get(name)
             follows = name in self.keys.after_reserved or (table and table.autoincrement)
             if follows and Region.whole_table(name) in regions:
@@ -381,7 +383,7 @@ class Log:
 
     def add_keys(self, step: Step, keys: Sequence[Row]) -> None:
         """Add the rows that a read has met when it ran again. Raises SerializationError if they are own ones."""
-        new = self.read_set.lacking(step, step.access.with_keys(keys))
+        new = self.read_set.lacking(step, step.rw_sets.with_keys(keys))
         if step.skips_writes and not (
             self._write_set.keys().isdisjoint(new) and self._undone_set.isdisjoint(new)
         ):
@@ -453,7 +455,7 @@ class Log:
         kept = savepoint.written_tables
         # At READ COMMITTED that holds only if a query may have shown rows that were written before the savepoint.
         are_validated = self.is_serializable or any(
-            step.follows_writes and not step.access.write_set and kept & step.access.tables
+            step.follows_writes and not step.rw_sets.write_set and kept & step.rw_sets.tables
             for step in steps
             if not step.is_void
         )

@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple
 
 from pyrqlite import _monotonic
 from pyrqlite._database.state.outcome import PendingRowid
-from pyrqlite._plan.conflicts.predicate import Cover, Row
-from pyrqlite._plan.conflicts.read_write_sets import Access
+from pyrqlite._plan.conflicts.predicate import Predicate, Row
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
 from pyrqlite._plan.effects.on_conflict import raised_resolutions, trigger_definitions
 from pyrqlite._plan.keys.max_key_changes import ANY_KEYS, KeyChanges
@@ -59,7 +59,7 @@ class Step:
 
     # The program's SQL, for error messages.
     statement: str
-    access: Access
+    rw_sets: ReadWriteSets
     # The statements that run it on the server, and the function that finds `told` in their results.
     items: Sequence[Item] = ()
     read: Callable[[Sequence[Result]], Told] | None = None
@@ -80,7 +80,7 @@ class Step:
     # Another result proves a conflict. If not, as with a clock in it, it runs again only when a region is newer.
     is_repeatable: bool = True
     # Its regions can be relied on. Else the commit replays the transaction.
-    is_ordinary: bool = True
+    has_complete_read_set: bool = True
     is_error: bool = False
     # ROLLBACK TO has undone it. The commit does not apply it, but the program may have acted on its result.
     is_undone: bool = False
@@ -93,7 +93,7 @@ class Step:
         """Give up the rows, and return their digest."""
         assert self.told is not None
         if not isinstance(self.told, Digest):
-            lists_schema = "sqlite_master" in self.access.tables
+            lists_schema = "sqlite_master" in self.rw_sets.tables
             self.told = Digest.of(
                 self.told, self.is_ordered, lists_schema, self.size > LARGE_RESULT
             )
@@ -119,15 +119,15 @@ class Step:
             "another client has changed what this transaction has read: run the transaction again. "
             f"The statement: {self.statement}",
             self.statement,
-            self.access.wide if self.is_error and not self.is_local else self.access.read_set,
+            self.rw_sets.wide if self.is_error and not self.is_local else self.rw_sets.read_set,
         )
 
 
 @dataclass(slots=True, eq=False)
-class CoverStep(Step):
+class PredicateStep(Step):
     """The fetch of a cover. It is watched until something of it is shown."""
 
-    cover: Cover = Cover("")
+    predicate: Predicate = Predicate("")
     rows: Sequence[Row] = ()  # on the server, without the writes of the transaction
     regions: Set[Region] = frozenset()
     is_shown: bool = False
@@ -180,7 +180,7 @@ class Write(Step):
     @property
     def has_known_tables(self) -> bool:
         """Whether the tables that it writes are known."""
-        return EVERYTHING not in self.access.written
+        return EVERYTHING not in self.rw_sets.written
 
     def check(self, results: Sequence[Result], *, is_doubted: bool = False) -> None:
         """Raise an error if it has failed in a dry run, or has another result than the program was told."""
@@ -209,7 +209,7 @@ class Write(Step):
             "another client has written something meanwhile that this write of the transaction conflicts with: "
             f"run the transaction again. The statement: {self.statement}",
             self.statement,
-            self.access.write_set,
+            self.rw_sets.write_set,
         )
         if not self.own_key or not text.endswith(f": {self.own_key}"):
             lost.sqlite_errorname, lost.__cause__ = error.sqlite_errorname, error

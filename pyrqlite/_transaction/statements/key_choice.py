@@ -16,8 +16,8 @@ from pyrqlite._database.writes.key_reservation import (
     with_next_key,
 )
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
-from pyrqlite._plan.conflicts.predicate_regions import cover_of_keys
-from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS, ONLY_SCHEMA
+from pyrqlite._plan.conflicts.predicate_regions import predicate_of_keys
+from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA
 from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -65,12 +65,12 @@ def assume_free(session: Session, transaction: Transaction, plan: WritePlan, key
     """Let an INSERT rest on the keys that the driver has chosen. A writer without the lock may take them."""
     assert plan.keys is not None
     log = transaction.log
-    cover, regions = cover_of_keys(plan.keys.table, keys)
+    predicate, regions = predicate_of_keys(plan.keys.table, keys)
     # Later keys are counted up without a new look.
-    time = log.keys.first_look(cover.table, session.database.clock.latest)
-    step = Step(plan.statement.text, NO_ACCESS, time=time)
-    if cover.table in log.keys.taken:
-        step.items = [item(f"SELECT 1 FROM {cover.source} LIMIT 1", cover.values)]
+    time = log.keys.first_look(predicate.table, session.database.clock.latest)
+    step = Step(plan.statement.text, EMPTY_RW_SETS, time=time)
+    if predicate.table in log.keys.taken:
+        step.items = [item(f"SELECT 1 FROM {predicate.source} LIMIT 1", predicate.values)]
         step.read, step.told = _rows_in, ()
     else:  # SQLite's own next key may be that of a row which the transaction has deleted
         step.follows_writes = True
@@ -94,7 +94,7 @@ def takes_keys_of_sqlite(session: Session) -> bool:
 
 def _reads_sequences(plan: Plan) -> bool:
     """Return whether a statement may show or store a number of sqlite_sequence, and does not just set it."""
-    return SEQUENCES in plan.access.wide.tables and SEQUENCES not in plan.access.wide.written
+    return SEQUENCES in plan.rw_sets.wide.tables and SEQUENCES not in plan.rw_sets.wide.written
 
 
 def refuse_sequence_read(log: Log, read: Plan) -> None:

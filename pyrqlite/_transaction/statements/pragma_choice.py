@@ -144,6 +144,6 @@ def _may_have_actions(write: Write, schema: Schema) -> bool:
         return dropped_table(write.definition) in parents
     if not (write.is_dml and write.rowcount and parents):
         return False
-    if write.has_known_tables and parents.isdisjoint(write.access.written):
+    if write.has_known_tables and parents.isdisjoint(write.rw_sets.written):
         return False
     return written_by_foreign_keys(write.statement, schema) != set()

@@ -11,7 +11,7 @@ from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._database.system_tables.capture_triggers import with_drops
 from pyrqlite._database.writes.key_reservation import KeyedRows, check_key_taken
 from pyrqlite._database.writes.write_batch import Batch, make_batch
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, Access
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, ReadWriteSets
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan
 from pyrqlite._plan.replaced_builtins import used_override
@@ -36,7 +36,7 @@ _NO_KEYS, _ROWS = range(0), Shows.ROWS
 
 
 def read_locally(
-    transaction: Transaction, prepared: Prepared, access: Access, options: CallOptions
+    transaction: Transaction, prepared: Prepared, rw_sets: ReadWriteSets, options: CallOptions
 ) -> Flow[Outcome]:
     """Return the rows of a query after the transaction's writes. Raises NeedsServer.
 
@@ -46,11 +46,11 @@ def read_locally(
     plan = _plan_in(workspace, log, prepared)
     if isinstance(plan, str):
         plan = yield from _plan_on_own_tables(workspace, log, prepared, plan)
-    step = _local_step(prepared, access, Binding(plan, prepared.rows))
+    step = _local_step(prepared, rw_sets, Binding(plan, prepared.rows))
     # Who has waited for a lock has to see what its last holder has written.
-    if not log.is_serializable or (prepared.original.locks and workspace.covers.steps):
-        workspace.covers.read_options = None
-        yield from workspace.covers.fetch()
+    if not log.is_serializable or (prepared.original.locks and workspace.predicates.steps):
+        workspace.predicates.read_options = None
+        yield from workspace.predicates.fetch()
     attempt = yield from _run(transaction, workspace, step, options)
     if log.is_serializable:
         log.add_step(step)
@@ -92,10 +92,10 @@ def write_locally(
             if attempt.error is not None:
                 raise _error_of(log, workspace, write, attempt, keyed)
     except NeedsServer as reason:
-        transaction.dry_runs.set_cause(write.statement, reason, write.access)
+        transaction.dry_runs.set_cause(write.statement, reason, write.rw_sets)
         return None
     binding.refused_at = 0
-    write.is_local = write.is_ordinary = write.follows_writes = True
+    write.is_local = write.has_complete_read_set = write.follows_writes = True
     transaction.add(write)
     if attempt is None:
         count, changes = len(binding.reserved), len(plan.plain_rows)
@@ -118,7 +118,7 @@ def _bind(
         # The count tells how many rows its triggers have found.
         plan = replace(plan, shows=Shows.ROWS, counts_all=True)
     # It stays refused unless it gets to the end.
-    write.binding = Binding(plan, rows, keyed.keys or _NO_KEYS, workspace.covers.scale)
+    write.binding = Binding(plan, rows, keyed.keys or _NO_KEYS, workspace.predicates.scale)
     if keyed.keys and plan.accepts_all(rows):
         return write.binding, True
     if len(rows) > _MOST_RUNS:
@@ -133,7 +133,7 @@ def _error_of(
     if log.has_pragma:
         raise NeedsServer("a PRAGMA may have deferred its foreign keys")
     failed = Step(
-        write.statement, write.access, binding=write.binding, is_local=True, is_error=True
+        write.statement, write.rw_sets, binding=write.binding, is_local=True, is_error=True
     )
     failed.follows_writes = True
     log.add_step(failed)
@@ -147,25 +147,25 @@ def _run(
     transaction: Transaction, workspace: Workspace, step: Step, options: CallOptions
 ) -> Flow[Attempt]:
     """Run a step in the sandbox, on rows of one moment. Else a sum could have money that was moved in between."""
-    log, covers, binding = transaction.log, workspace.covers, step.binding
+    log, predicates, binding = transaction.log, workspace.predicates, step.binding
     assert binding is not None
     is_write, shows_rows = type(step) is Write, binding.plan.shows is _ROWS
-    if not log.is_serializable and is_write and shows_rows and covers.steps:
-        yield from covers.fetch()  # it sees all that others have committed so far
-    covers.read_options = options if transaction.accepts_follower() else None
+    if not log.is_serializable and is_write and shows_rows and predicates.steps:
+        yield from predicates.fetch()  # it sees all that others have committed so far
+    predicates.read_options = options if transaction.accepts_follower() else None
     while True:
         attempt = yield from workspace.run(step)
-        if covers.has_old_seed and (shows_rows or attempt.error is not None):
-            yield from covers.fetch()
+        if predicates.has_stale_cached_read and (shows_rows or attempt.error is not None):
+            yield from predicates.fetch()
         if log.read_set.doubts and workspace.shows_doubted(step, attempt):
-            yield from transaction.validate(covers.doubted())
+            yield from transaction.validate(predicates.doubted())
         elif (
             (attempt.error or attempt.count < len(binding.rows))
             and is_write
-            and covers.has_follower_rows
+            and predicates.has_follower_rows
         ):
             # It may have failed only since the follower lags. No commit would find that out.
-            yield from transaction.validate(covers.leave_follower())
+            yield from transaction.validate(predicates.leave_follower())
         else:
             return attempt
 
@@ -184,8 +184,8 @@ def _define(
         schema = (yield from transaction.own_schema()) if is_later else workspace.schema
         _check_overrides(workspace, prepared.completed.of(write.definition, schema))
     yield from workspace.define(write)
-    write.items, write.access = [item(with_drops(write.definition), prepared.values)], DEFINITION
-    write.is_local = write.is_ordinary = True
+    write.items, write.rw_sets = [item(with_drops(write.definition), prepared.values)], DEFINITION
+    write.is_local = write.has_complete_read_set = True
     write.is_volatile = False
     transaction.add(write)
     workspace.accept(write)
@@ -213,7 +213,7 @@ def _plan_on_own_tables(
     if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
         schema = prepared.schema or workspace.schema
         whole = yield from workspace.whole_tables()
-        if prepared.completed.of(prepared.frozen, schema).access.wide.tables <= whole:
+        if prepared.completed.of(prepared.frozen, schema).rw_sets.wide.tables <= whole:
             return plan_on_new_tables(prepared.frozen, schema)
     raise NeedsServer(reason)
 
@@ -234,15 +234,15 @@ def _needs_count(session: Session, write: Write, plan: WritePlan) -> bool:
     if not (write.has_known_tables and plan.counts.has_side_effects):
         return False
     # A virtual table writes some of its rows only at the commit.
-    tables = map(plan.schema.table, write.access.written)
+    tables = map(plan.schema.table, write.rw_sets.written)
     return not any(table and table.kind == "virtual" for table in tables)
 
 
-def _local_step(prepared: Prepared, access: Access, binding: Binding) -> Step:
+def _local_step(prepared: Prepared, rw_sets: ReadWriteSets, binding: Binding) -> Step:
     plan = prepared.completed
     return Step(
         prepared.original.text,
-        access,
+        rw_sets,
         follows_writes=True,
         binding=binding,
         is_local=True,

@@ -25,18 +25,18 @@ from pyrqlite._database.reads.query import (
 from pyrqlite._database.reads.snapshot import Snapshot
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.predicate import Cover, Row
+from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.conflicts.read_write_sets import (
     ONLY_SCHEMA,
     UNKNOWN,
-    Access,
-    access_of_key_check,
+    ReadWriteSets,
+    rw_sets_of_key_check,
 )
 from pyrqlite._plan.conflicts.regions import is_unspecified_rows
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.sandboxing.sandbox_plan import Seed
+from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
@@ -77,7 +77,7 @@ def validates_own_rows(log: Log) -> bool:
     Other databases lock these rows. Without that, two clients run `n = n + 1` and read the same n. Rows that were
     only inserted depend on nothing that others could change.
     """
-    return any(write.access.read_set for write in log.writes)
+    return any(write.rw_sets.read_set for write in log.writes)
 
 
 def _after_writes(
@@ -111,19 +111,19 @@ class _Read:
         self._log = log = transaction.log
         plan = prepared.completed
         assert type(plan) is ReadPlan
-        self._access = access = plan.access_for(prepared.given)
+        self._rw_sets = rw_sets = plan.rw_sets_for(prepared.given)
         # FOR UPDATE and the query of a split write prevent a lost update at READ COMMITTED too.
         self._is_for_update = prepared.original.locks or transaction.is_splitting
         # The commit validates it.
         self._is_logged = log.is_serializable or self._is_for_update
         # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
-        self._seed = plan.seed if log.is_serializable else None
-        self._cover: Cover | None = None
+        self._cached_read = plan.cached_read if log.is_serializable else None
+        self._predicate: Predicate | None = None
         self._fetched: Sequence[Row] = ()
         # What is read together with the query, and the places of the parts. After the clock comes the query for
         # the keys of the rows that it meets, if its condition does not name them.
         self._lead: list[Item] = [version_table.CLOCK]
-        self._keys = None if access.keys is None else self._add(access.keys)
+        self._keys = None if rw_sets.keys is None else self._add(rw_sets.keys)
         # A count of sqlite_schema brings the objects that it has counted. The cached schema may be older.
         is_count = plan.counts_objects and self._is_logged
         self._objects = self._add(SCHEMA_QUERIES[0]) if is_count else None
@@ -141,7 +141,7 @@ class _Read:
 
     def run(self, options: CallOptions) -> Flow[Outcome]:
         """Return its rows, and add them or its error to the log."""
-        transaction, prepared, read_set = self._transaction, self._prepared, self._access.read_set
+        transaction, prepared, read_set = self._transaction, self._prepared, self._rw_sets.read_set
         if prepared.original.locks:
             # All readers of a table share some regions. Those of other rows need not wait.
             yield from transaction.lock.acquire_rows(
@@ -161,7 +161,7 @@ class _Read:
         try:
             return (yield from self._in_sandbox(options))
         except NeedsServer as reason:
-            transaction.dry_runs.set_cause(prepared.original.text, reason, self._access)
+            transaction.dry_runs.set_cause(prepared.original.text, reason, self._rw_sets)
         return (yield from self._in_dry_run(options))
 
     def _ask_replica(self, replica: ReplicaReads, options: CallOptions) -> Flow[Outcome | None]:
@@ -172,47 +172,47 @@ class _Read:
             self._log,
             plan,
             self._query,
-            self._access,
+            self._rw_sets,
             options,
             needs_one_time=needs_one_time,
         )
 
     def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:
         """Return the rows of a plain read; None if that could miss a write of the transaction."""
-        session, log, access, snapshot = (
+        session, log, rw_sets, snapshot = (
             self._session,
             self._log,
-            self._access,
+            self._rw_sets,
             self._new_snapshot(),
         )
         sent, probe = _before_stored(session, self._transaction, options, snapshot)
         try:
             try:
-                outcome = (yield from self._from_fetch(sent, snapshot)) if self._cover else None
+                outcome = (yield from self._from_fetch(sent, snapshot)) if self._predicate else None
                 outcome = outcome or (yield from read(session, self._query, sent, snapshot))
             finally:
                 _after_stored(session, log, sent, snapshot, probe)
         except DatabaseError as error:
             # The transaction may have replaced the value that the query fails for.
-            if snapshot.answered and log.has_changed(access.wide):
+            if snapshot.answered and log.has_changed(rw_sets.wide):
                 return None
             self._add_error(error, snapshot, follows_writes=False)
             raise
         if self._keys is not None and log.writes:
-            met = access.with_keys(snapshot.results[self._keys].check().values)
+            met = rw_sets.with_keys(snapshot.results[self._keys].check().values)
             if log.has_changed(met):
                 return None
         if self._is_logged:
             step = self._add_step(outcome, snapshot, options, follows_writes=False)
-            if self._seed is not None:
-                self._sow(self._seed, outcome, snapshot, step)
+            if self._cached_read is not None:
+                self._cache_rows(self._cached_read, outcome, snapshot, step)
         return outcome
 
     def _in_sandbox(self, options: CallOptions) -> Flow[Outcome]:
         prepared = self._prepared
         if self._keys is not None and self._is_for_update and not self._log.is_serializable:
             raise NeedsServer("it locks rows that it does not find by their keys")
-        outcome = yield from read_locally(self._transaction, prepared, self._access, options)
+        outcome = yield from read_locally(self._transaction, prepared, self._rw_sets, options)
         if self._is_logged and not self._log.is_serializable:
             self._add_step(outcome, Snapshot(), options, follows_writes=True)
         return outcome
@@ -232,14 +232,16 @@ class _Read:
         return outcome
 
     def _new_snapshot(self) -> Snapshot:
-        log, database, seed = self._log, self._session.database, self._seed
+        log, database, cached_read = self._log, self._session.database, self._cached_read
         if not (self._is_logged or (self._keys is not None and log.writes)):
             return Snapshot()
-        if seed is not None and seed.row is None:
-            self._cover = seed.scan.only_cover(self._prepared.given[0])
-        if seed is None or self._cover is None:
+        if cached_read is not None and cached_read.row is None:
+            self._predicate = cached_read.scan.only_predicate(self._prepared.given[0])
+        if cached_read is None or self._predicate is None:
             return Snapshot(self._lead)
-        fetch = fetch_item(seed.scan.layout, self._cover, IN_PASSING, database.capabilities)
+        fetch = fetch_item(
+            cached_read.scan.layout, self._predicate, IN_PASSING, database.capabilities
+        )
         self._row, self._was_exact = self._add(fetch), database.capabilities.has_exact_json_reals
         return Snapshot(self._lead)
 
@@ -250,12 +252,24 @@ class _Read:
 
     def _from_fetch(self, options: CallOptions, snapshot: Snapshot) -> Flow[Outcome | None]:
         """Return the result as a part of the fetched row; None if the server has to run the query too."""
-        session, seed, cover, row = self._session, self._seed, self._cover, self._row
+        session, cached_read, predicate, row = (
+            self._session,
+            self._cached_read,
+            self._predicate,
+            self._row,
+        )
         database, plan = session.database, self._prepared.completed
         assert type(plan) is ReadPlan
         # Only with a version table does the clock tell the version of the schema.
         is_at_leader = options.read_kind.led and not (database.replica or options.at_least)
-        if not (seed and seed.shown and cover and row and is_at_leader and database.clock.latest):
+        if not (
+            cached_read
+            and cached_read.shown
+            and predicate
+            and row
+            and is_at_leader
+            and database.clock.latest
+        ):
             return None
         width, columns = database.width(hash(self._prepared.statement.text)), plan.columns
         if width.needs_own_query or columns is None:
@@ -270,15 +284,17 @@ class _Read:
         if self._may_be_rounded:
             return None
         try:
-            self._fetched = fetched_rows(cover, results[row])
+            self._fetched = fetched_rows(predicate, results[row])
         except NeedsServer:
             width.needs_own_query = True
             return None
         snapshot.answered = [(snapshot.items[row], results[row])]
-        rows = [tuple(seed.shown(self._fetched[0]))] if self._fetched else []
+        rows = [tuple(cached_read.shown(self._fetched[0]))] if self._fetched else []
         return Outcome(columns.described, rows, len(rows))
 
-    def _sow(self, seed: Seed, outcome: Outcome, snapshot: Snapshot, step: Step) -> None:
+    def _cache_rows(
+        self, cached_read: CachedRead, outcome: Outcome, snapshot: Snapshot, step: Step
+    ) -> None:
         """Keep the rows for a later write."""
         if type(outcome.rows) is SpooledRows or self._may_be_rounded:
             return
@@ -289,20 +305,20 @@ class _Read:
             except OperationalError:
                 return  # the sandbox cannot hold them
         size = step.size
-        if self._fetched and seed.of_fetch:  # the step has their size
-            seed, rows = seed.of_fetch, self._fetched
-        elif self._cover is not None and self._row is not None and seed.of_fetch:
+        if self._fetched and cached_read.of_fetch:  # the step has their size
+            cached_read, rows = cached_read.of_fetch, self._fetched
+        elif self._predicate is not None and self._row is not None and cached_read.of_fetch:
             with suppress(NeedsServer):
-                rows = fetched_rows(self._cover, snapshot.results[self._row])
-                seed, size = seed.of_fetch, size_of(rows)
-        self._log.add_seed(seed, self._prepared.given[0], rows, step, size)
+                rows = fetched_rows(self._predicate, snapshot.results[self._row])
+                cached_read, size = cached_read.of_fetch, size_of(rows)
+        self._log.cache_read(cached_read, self._prepared.given[0], rows, step, size)
 
     def _add_step(
         self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool
     ) -> Step:
         """Add the result to the log. Without results in the snapshot, the sandbox has given it."""
         database, log, prepared = self._session.database, self._log, self._prepared
-        access, completed, results = self._access, prepared.completed, snapshot.results
+        rw_sets, completed, results = self._rw_sets, prepared.completed, snapshot.results
         plan, width = completed.variant(prepared.statement), len(outcome.columns or ())
         assert type(plan) is ReadPlan
         repetition = plan.repetition(width, not database.capabilities.has_exact_json_reals)
@@ -312,19 +328,22 @@ class _Read:
             read_again = partial(_repeated_count, objects, outcome.rows, width)
         step = Step(
             prepared.original.text,
-            access,
+            rw_sets,
             [*self._lead[1 : self._row], item(repetition, prepared.values)],
             read_again,
             outcome.rows,
             database.clock.read(results[0]) if results else log.read_set.latest,
             follows_writes,
         )
-        step.is_ordered, step.is_ordinary = plan.is_ordered, completed.is_ordinary
+        step.is_ordered, step.has_complete_read_set = (
+            plan.is_ordered,
+            completed.has_complete_read_set,
+        )
         step.size = size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows)
         step.is_repeatable = not (
             completed.is_volatile
             or (not options.freeze and plan.calls.all)
-            or (follows_writes and log.shows_volatile(access))
+            or (follows_writes and log.shows_volatile(rw_sets))
         )
         keys = results[self._keys].values if results and self._keys is not None else ()
         log.add_read(step, keys, is_partial=not (log.is_serializable or self._is_whole()))
@@ -332,13 +351,15 @@ class _Read:
 
     def _is_whole(self) -> bool:
         """Return whether all of its result is validated, even at READ COMMITTED."""
-        prepared, access = self._prepared, self._access
-        is_by_key = self._keys is None and access.read_set != access.wide
+        prepared, rw_sets = self._prepared, self._rw_sets
+        is_by_key = self._keys is None and rw_sets.read_set != rw_sets.wide
         return self._is_for_update or is_by_key or prepared.completed.shows_implicit_rowid
 
     def _add_error(self, error: DatabaseError, snapshot: Snapshot, *, follows_writes: bool) -> None:
         if self._is_logged and any(result.error for _, result in snapshot.answered):
-            step = _answer_in(self._session, self._prepared, self._access, snapshot, follows_writes)
+            step = _answer_in(
+                self._session, self._prepared, self._rw_sets, snapshot, follows_writes
+            )
             self._log.add_error(step, error)
 
 
@@ -386,8 +407,8 @@ def read_plain_in(
     """Run PRAGMA or EXPLAIN, after the transaction's own writes if these matter."""
     statement = prepared.statement
     query = Query(prepared.original, statement, prepared.values)
-    access = _access_of_plain(transaction.log, statement, prepared.schema)
-    snapshot = Snapshot(() if access is None else [version_table.CLOCK])
+    rw_sets = _rw_sets_of_plain(transaction.log, statement, prepared.schema)
+    snapshot = Snapshot(() if rw_sets is None else [version_table.CLOCK])
     is_changed = transaction.log.changes_schema or bool(
         transaction.log.writes and sees_writes(statement)
     )
@@ -402,12 +423,14 @@ def read_plain_in(
             outcome = yield from read_plain(session, query, options, snapshot)
         finally:
             _after_stored(session, transaction.log, options, snapshot, probe)
-    if access is not None:
-        transaction.log.add_read(_answer_in(session, prepared, access, snapshot, is_changed))
+    if rw_sets is not None:
+        transaction.log.add_read(_answer_in(session, prepared, rw_sets, snapshot, is_changed))
     return outcome
 
 
-def _access_of_plain(log: Log, statement: Statement, schema: Schema | None) -> Access | None:
+def _rw_sets_of_plain(
+    log: Log, statement: Statement, schema: Schema | None
+) -> ReadWriteSets | None:
     """Return what the result of a PRAGMA or EXPLAIN depends on; None if the commit does not validate it."""
     if not log.is_serializable:
         return None
@@ -418,18 +441,22 @@ def _access_of_plain(log: Log, statement: Statement, schema: Schema | None) -> A
             # The cached schema may lack a table, and has none of the transaction's own DDL.
             if pragma.argument is None or log.changes_schema:
                 return UNKNOWN
-            return access_of_key_check(pragma.argument, schema)
+            return rw_sets_of_key_check(pragma.argument, schema)
     return None
 
 
 def _answer_in(
-    session: Session, prepared: Prepared, access: Access, snapshot: Snapshot, follows_writes: bool
+    session: Session,
+    prepared: Prepared,
+    rw_sets: ReadWriteSets,
+    snapshot: Snapshot,
+    follows_writes: bool,
 ) -> Step:
     """Return an error or the rows of a PRAGMA as a step, which the same statements can run again."""
     items, results = zip(*snapshot.answered, strict=True)
     time = session.database.clock.read(snapshot.results[0])
     told = _errors_or_rows(results)
-    return Step(prepared.original.text, access, items, _errors_or_rows, told, time, follows_writes)
+    return Step(prepared.original.text, rw_sets, items, _errors_or_rows, told, time, follows_writes)
 
 
 def _errors_or_rows(results: Sequence[Result]) -> Told:

@@ -118,7 +118,7 @@ def is_deferrable(session: Session, plan: Plan) -> bool:
         session.is_migrating
         and isinstance(plan, WritePlan)
         and plan.copies_rows
-        and plan.access.wide.has_known_tables
+        and plan.rw_sets.wide.has_known_tables
     )
 
 
@@ -132,8 +132,11 @@ def _new_write(
 ) -> Write:
     """Return the step of a write that has not run yet."""
     plan, completed = keyed.plan, prepared.completed
-    write = Write(original.statement.text, completed.access_for(prepared.given))
-    write.has_result, write.is_ordinary = not session.pipelines, original.is_ordinary
+    write = Write(original.statement.text, completed.rw_sets_for(prepared.given))
+    write.has_result, write.has_complete_read_set = (
+        not session.pipelines,
+        original.has_complete_read_set,
+    )
     write.is_dml, write.schema = plan.statement.is_dml, plan.schema
     write.changed, write.own_key = plan.changed_columns, keyed.column
     write.key_changes = plan.key_changes.bind(keyed.rows, keyed.keys)
@@ -211,7 +214,7 @@ def _run(
     except DatabaseError as error:
         check_key_taken(keyed, error)
         items = write.items[: len(results)]  # a dry run ends with the statement that fails
-        failed = Step(write.statement, write.access, items, read, read(results), found.time, True)
+        failed = Step(write.statement, write.rw_sets, items, read, read(results), found.time, True)
         log.add_error(failed, error)
         raise
     write.read, write.told, write.time, write.follows_writes = read, read(results), found.time, True
@@ -219,7 +222,7 @@ def _run(
     if not is_certain:
         log.add_result(write)
     elif write.is_dml:
-        log.assume(write, write.access.wide)
+        log.assume(write, write.rw_sets.wide)
     if changes and (answers := found.results[described]):
         write.schema_after = schema_in(changes, answers[0])
     return outcome
@@ -249,7 +252,7 @@ def find_rowid(
             yield from transaction.abort(error := write.failure(result.error))
             raise error
     told = _last_row(found.results)
-    step = Step(write.statement, write.access, request.items, _last_row, told, found.time, True)
+    step = Step(write.statement, write.rw_sets, request.items, _last_row, told, found.time, True)
     write.rowid_step = step
     log.add_result(step, is_wide=True)
     if transaction.shows_one_state():

@@ -68,7 +68,7 @@ class Commit:
         """
         log = self._log
         if self._workspace is not None and log.has_read_follower:
-            self._workspace.covers.leave_follower()  # no last look would follow a further fetch
+            self._workspace.predicates.leave_follower()  # no last look would follow a further fetch
         if not log.writes:
             if log.has_read_follower and log.replica_reads is not None:
                 log.replica_reads.find_one_time(self._session, log)
@@ -101,14 +101,14 @@ class Commit:
             step
             for step in read_set.steps(SHOWN)
             if step.is_repeatable
-            and (step.access.tables or (step.is_local and step.binding))
+            and (step.rw_sets.tables or (step.is_local and step.binding))
             and (
                 not (step.follows_writes and step.seen_at > recently)
                 or (step.is_local and log.has_read_follower)
             )
         ]
         if self._workspace is not None and any(step.is_local for step in steps):
-            steps += self._workspace.covers.steps.values()
+            steps += self._workspace.predicates.steps.values()
         return steps
 
     def _asserted(self, has_waited: bool) -> Flow[dict[Region, int]]:
@@ -123,9 +123,9 @@ class Commit:
             return log.asserted()
         regions = {EVERYTHING}
         for step in log.statements:
-            if log.deferred and SCHEMA in step.access.write_set:
+            if log.deferred and SCHEMA in step.rw_sets.write_set:
                 continue  # DDL shows no rows, and each conflict would cost a copy
-            regions |= step.access.wide if step.access.has_known_tables else step.access.read_set
+            regions |= step.rw_sets.wide if step.rw_sets.has_known_tables else step.rw_sets.read_set
         return log.asserted() | dict.fromkeys(regions - {SCHEMA}, time)
 
     def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
@@ -262,4 +262,6 @@ def _compare_counts(log: Log, results: Sequence[Result]) -> None:
 
 def needs_replay(log: Log) -> bool:
     """Return whether the commit has to run the transaction again, since regions may not cover what it has seen."""
-    return not (log.is_ordinary or all(step.is_ordinary for step in log.statements))
+    return not (
+        log.has_complete_read_set or all(step.has_complete_read_set for step in log.statements)
+    )

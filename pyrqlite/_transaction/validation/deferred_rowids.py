@@ -25,7 +25,7 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
         return
     pending.appended_table = table
     for write in islice(reversed(writes), 1, None):
-        if table in (written := write.access.written) or EVERYTHING in written:  # also DDL
+        if table in (written := write.rw_sets.written) or EVERYTHING in written:  # also DDL
             earlier = write.rowid
             if earlier and earlier.appended_table == table and earlier.value is not None:
                 pending.resolve(earlier.value + count)

@@ -16,13 +16,13 @@ from pyrqlite._transaction.log.steps import (
     BEGIN_UNDONE,
     END_UNDONE,
     LARGE_RESULT,
-    CoverStep,
+    PredicateStep,
     SavepointStep,
     Step,
     Write,
 )
 from pyrqlite._transaction.log.version_probe import follow_schema, take_probe
-from pyrqlite._transaction.workspace.prefetch import FetchedCovers
+from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
 from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import SerializationError
@@ -33,7 +33,7 @@ _MOST_ROUNDS = 30
 # The reads in one request of the first round have results of about so many bytes. Each counts with its text.
 _BYTES_OF_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
 # The answer for a cover is not spooled, and to parse it takes many times its size.
-_WEIGHT_OF_COVER = 4
+_WEIGHT_OF_PREDICATE = 4
 
 
 def too_busy() -> SerializationError:
@@ -69,25 +69,25 @@ def validate(
     """
     read_set = log.read_set
     due = [*steps, *read_set.doubted(reliance)]
-    covers: FetchedCovers | None = None  # once the sandbox takes part
+    predicates: FetchedPredicates | None = None  # once the sandbox takes part
     for number in range(_MOST_ROUNDS):
         log.schema.check()
         if number >= _ROUND_OF_ALL:
-            everything = read_set.steps(Reliance.WATCHED if covers else reliance)
+            everything = read_set.steps(Reliance.WATCHED if predicates else reliance)
             due += (step for step in everything if step.is_repeatable)
         elif replays:
             due += (s for s in read_set.steps(reliance) if s.is_repeatable and not s.is_local)
         # The sandbox must not run on rows of different times, even if no result has shown them yet.
         if workspace is not None and any(step.is_local for step in due):
-            covers = workspace.covers
-        due += covers.doubted() if covers else ()
+            predicates = workspace.predicates
+        due += predicates.doubted() if predicates else ()
         *parts, last = [due] if number else _parts(due, replays)
         for part in parts:
             yield from _run_again(session, log, workspace, dict.fromkeys(part), False)
         time = yield from _run_again(session, log, workspace, dict.fromkeys(last), replays)
         yield from follow_schema(session, log)
         log.schema.check()
-        due = [*read_set.doubted(reliance), *(covers.doubted() if covers else ())]
+        due = [*read_set.doubted(reliance), *(predicates.doubted() if predicates else ())]
         if not due and workspace is not None:
             yield from workspace.compare()  # it may fetch, and so find more doubts
             due = read_set.doubted(reliance)
@@ -100,10 +100,10 @@ def _parts(steps: Iterable[Step], replays: bool) -> Iterator[list[Step]]:
     """Divide plain reads and covers among requests, so that they are never all in memory. The others come last."""
     part, others, size = list[Step](), list[Step](), 0
     for step in dict.fromkeys(steps):
-        if type(step) is not CoverStep and (replays or step.follows_writes or step.is_local):
+        if type(step) is not PredicateStep and (replays or step.follows_writes or step.is_local):
             others.append(step)
             continue
-        cost = step.size * (_WEIGHT_OF_COVER if step.is_local else 1) + _BYTES_OF_TEXT
+        cost = step.size * (_WEIGHT_OF_PREDICATE if step.is_local else 1) + _BYTES_OF_TEXT
         if part and size + cost > _BYTES_OF_REQUEST:
             yield part
             part, size = [], 0
@@ -121,12 +121,12 @@ def _run_again(
             "other clients have changed tables that this transaction has read, and it has read too much to "
             "compare: run the transaction again"
         )
-    covers = [step for step in due if type(step) is CoverStep and not step.is_void]
+    predicates = [step for step in due if type(step) is PredicateStep and not step.is_void]
     asked = {step: None for step in due if not (step.is_local or step.is_void)}
     before, ordered = _arrange(log, asked, replays)
     request, probe = SqlRequest(), log.read_set.probe()
     probed = request.add(probe.item)
-    groups, fetches = workspace.covers.refetch(covers) if workspace else ([], [])
+    groups, fetches = workspace.predicates.refetch(predicates) if workspace else ([], [])
     fetched = request.extend(fetches)
     spools = sum(step.size for step in asked) > LARGE_RESULT
     places = [(step, _add(request, step, spools)) for step in (*before, *ordered)]
@@ -153,7 +153,7 @@ def _run_again(
         else:
             results[place][0].check()
     changes = (
-        (yield from workspace.covers.find_changes(covers, groups, results[fetched]))
+        (yield from workspace.predicates.find_changes(predicates, groups, results[fetched]))
         if workspace
         else {}
     )
@@ -162,7 +162,7 @@ def _run_again(
         workspace.replace_rows(changes, time)
     log.read_set.settle(due, time)
     for step, place in places:
-        if isinstance(step, Step) and step.access.keys is not None and not isinstance(step, Write):
+        if isinstance(step, Step) and step.rw_sets.keys is not None and not isinstance(step, Write):
             log.add_keys(step, results[place][0].check().values)
     return time
 
@@ -185,7 +185,7 @@ def _add(request: SqlRequest, step: Step | SavepointStep, spools: bool) -> slice
         return request.extend([step.sql])
     if isinstance(step, Write):
         return request.extend(step.dry_run_items)
-    if step.is_error and step.access.write_set:  # it may fail after some of its rows
+    if step.is_error and step.rw_sets.write_set:  # it may fail after some of its rows
         request.add(BEGIN_UNDONE)
         place = request.extend(step.items)
         request.extend(END_UNDONE)

@@ -8,7 +8,7 @@ from itertools import chain, zip_longest
 
 from pyrqlite._database.state.session import CallOptions, Session, send_statements
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, Layouts, Limits, Row
+from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicate, Row
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import unpack_rows
 from pyrqlite._protocol.capabilities import Capabilities
@@ -22,10 +22,10 @@ from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.types import Value
 
 # Beyond these, a dry run is cheaper. The covers of one request share the second.
-_OF_ONE_COVER = Limits(rows=2000, bytes=1 << 20)
+_OF_ONE_PREDICATE = Limits(rows=2000, bytes=1 << 20)
 _OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
 _LARGEST_SCALE = 64
-LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_COVER))
+LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_PREDICATE))
 # For covers that have given results already. A plain read may have brought their rows, of any size.
 FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
 _CHARACTERS_AT_ONCE = 1 << 18
@@ -36,44 +36,46 @@ _VALUES_OF_STATEMENT, _MOST_COLUMNS = 10_000, 100
 _KEYS = f"{INTERNAL_PREFIX}keys"
 
 # The covers that one statement fetches, in the order of the values in its result.
-Group = Sequence[Cover]
+Group = Sequence[Predicate]
 
 
 def scale_for(cost: int) -> int:
     """Return by how much the limits grow once dry runs have cost as much as a fetch of so many rows."""
     scale = 1
-    while cost >= 4 * scale * _OF_ONE_COVER.rows:
+    while cost >= 4 * scale * _OF_ONE_PREDICATE.rows:
         scale *= 4
     return scale
 
 
 @lru_cache(64)
-def limits_for(covers: int, scale: int = 1) -> Limits:
+def limits_for(predicates: int, scale: int = 1) -> Limits:
     """Return the limits for each of so many covers in one request."""
-    shares = (total // covers for total in _OF_ONE_REQUEST)
+    shares = (total // predicates for total in _OF_ONE_REQUEST)
     return Limits(
         *(
             min(pair) * min(scale, _LARGEST_SCALE)
-            for pair in zip(_OF_ONE_COVER, shares, strict=True)
+            for pair in zip(_OF_ONE_PREDICATE, shares, strict=True)
         )
     )
 
 
-def fetch_item(layout: Layout, cover: Cover, limits: Limits, capabilities: Capabilities) -> Item:
+def fetch_item(
+    layout: Layout, predicate: Predicate, limits: Limits, capabilities: Capabilities
+) -> Item:
     """Return the statement that fetches a cover."""
     text = layout.fetch_query(
-        cover.columns, cover.condition, limits, capabilities.has_exact_json_reals
+        predicate.columns, predicate.condition, limits, capabilities.has_exact_json_reals
     )
-    return _item(text, cover.values)
+    return _item(text, predicate.values)
 
 
 def fetch_items(
-    layouts: Layouts, covers: Sequence[Cover], limits: Limits, capabilities: Capabilities
+    layouts: Layouts, predicates: Sequence[Predicate], limits: Limits, capabilities: Capabilities
 ) -> tuple[list[Group], list[Item]]:
     """Return the statements that fetch covers, and the covers of each."""
     groups: list[Group] = []
     items, is_exact = [], capabilities.has_exact_json_reals
-    for shapes in [[covers]] if len(covers) == 1 else _by_statement(covers):
+    for shapes in [[predicates]] if len(predicates) == 1 else _by_statement(predicates):
         queries = []
         for each in shapes:
             table, columns, values, condition, _ = each[0]
@@ -87,17 +89,17 @@ def fetch_items(
     return groups, items
 
 
-def _by_statement(covers: Iterable[Cover]) -> list[list[Sequence[Cover]]]:
+def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predicate]]]:
     """Return the covers of each statement, by their shapes. All its shapes have the same values, in the same order.
 
     So keys travel once, even if several tables refer to them.
     """
-    shapes: dict[tuple[object, ...], dict[bytes, Cover]] = {}
-    for cover in covers:
-        table, columns, values, condition, _ = cover
-        shapes.setdefault((table, columns, condition), {})[encode(values)] = cover
-    alone: list[list[Sequence[Cover]]] = []
-    shared: dict[tuple[bytes, ...], list[Sequence[Cover]]] = {}
+    shapes: dict[tuple[object, ...], dict[bytes, Predicate]] = {}
+    for predicate in predicates:
+        table, columns, values, condition, _ = predicate
+        shapes.setdefault((table, columns, condition), {})[encode(values)] = predicate
+    alone: list[list[Sequence[Predicate]]] = []
+    shared: dict[tuple[bytes, ...], list[Sequence[Predicate]]] = {}
     for by_values in shapes.values():
         keys = sorted(by_values)
         width = len(by_values[keys[0]].values)
@@ -112,10 +114,10 @@ def _by_statement(covers: Iterable[Cover]) -> list[list[Sequence[Cover]]]:
     return [*alone, *shared.values()]
 
 
-def _for_each(queries: Iterable[str], covers: Sequence[Cover]) -> Item:
+def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> Item:
     """Return the statement with a row for the values of each cover, and a column for each query."""
-    width = len(covers[0].values)
-    bound = bind_stored([value for cover in covers for value in cover.values])
+    width = len(predicates[0].values)
+    bound = bind_stored([value for predicate in predicates for value in predicate.values])
     marks = ["?"] * len(bound.values)
     for number, template in bound.templates.items():
         marks[number - 1] = template.format("?")
@@ -149,12 +151,14 @@ def _item(text: str, values: Sequence[Value]) -> Item:
     return item(text, bound.values)
 
 
-def fetch_statement(covers: Mapping[Cover, Layout], capabilities: Capabilities) -> Statement:
+def fetch_statement(
+    predicates: Mapping[Predicate, Layout], capabilities: Capabilities
+) -> Statement:
     """Return an ordinary query of one row, with a value for each cover. The covers share its placeholders."""
     is_exact = capabilities.has_exact_json_reals
     queries = (
         layout.fetch_query(each.columns, each.condition, LARGEST_LIMITS, is_exact)
-        for each, layout in covers.items()
+        for each, layout in predicates.items()
     )
     return parse_once("SELECT " + ", ".join(f"({query}) AS r" for query in queries))
 
@@ -216,30 +220,30 @@ def ask_follower(
     return answer.results
 
 
-def fetched_rows(cover: Cover, result: Result) -> Sequence[Row]:
+def fetched_rows(predicate: Predicate, result: Result) -> Sequence[Row]:
     """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
-    return _rows(_text(cover, result, result.values[0][0] if result.values else None))
+    return _rows(_text(predicate, result, result.values[0][0] if result.values else None))
 
 
-def unpack_covers(
+def unpack_predicates(
     groups: Iterable[Group], results: Iterable[Result]
-) -> Flow[dict[Cover, list[Row] | str]]:
+) -> Flow[dict[Predicate, list[Row] | str]]:
     """Return the rows of each cover, or why there are none. Other tasks get their turns meanwhile."""
-    found: dict[Cover, list[Row] | str] = {}
+    found: dict[Predicate, list[Row] | str] = {}
     work = 0
-    for covers, result in zip(groups, results, strict=False):
-        for cover, value in zip_longest(covers, chain.from_iterable(result.values)):
+    for predicates, result in zip(groups, results, strict=False):
+        for predicate, value in zip_longest(predicates, chain.from_iterable(result.values)):
             rows: list[Row] = []
             try:
-                text = _text(cover, result, value)
+                text = _text(predicate, result, value)
                 for part in (text,) if len(text) < _CHARACTERS_AT_ONCE else _parts(text):
                     rows += _rows(part)
                     if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
                         work = 0
                         yield Sleep(0)
-                found[cover] = rows
+                found[predicate] = rows
             except NeedsServer as reason:
-                found[cover] = str(reason)
+                found[predicate] = str(reason)
     return found
 
 
@@ -258,14 +262,14 @@ def _parts(text: str) -> Iterator[str]:
     yield text[start:]
 
 
-def _text(cover: Cover, result: Result, text: Value) -> str:
+def _text(predicate: Predicate, result: Result, text: Value) -> str:
     """Return the packed rows of a cover, given its value in a result; that is None if it has no row."""
     if result.error is not None:
-        raise NeedsServer(f"the rows of {cover.table} cannot be fetched: {result.error}")
+        raise NeedsServer(f"the rows of {predicate.table} cannot be fetched: {result.error}")
     if text is None:
         return ""
     if type(text) is not str:
-        raise NeedsServer(f"it uses too many rows of {cover.table}, or too large ones")
+        raise NeedsServer(f"it uses too many rows of {predicate.table}, or too large ones")
     if "\ufffd" in text:
-        raise NeedsServer(f"a text in {cover.table} is not valid UTF-8")
+        raise NeedsServer(f"a text in {predicate.table} is not valid UTF-8")
     return text

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from pyrqlite._database.state.session import CallOptions, Session, send_query
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.predicate import Cover, Layout, Row, layouts_of
-from pyrqlite._plan.conflicts.read_write_sets import NO_ACCESS
+from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, layouts_of
+from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._protocol.spool import ScratchFile
@@ -19,7 +19,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.read_set import Reliance
 from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import CoverStep
+from pyrqlite._transaction.log.steps import PredicateStep
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.workspace.predicate_queries import (
     FOR_VALIDATION,
@@ -28,7 +28,7 @@ from pyrqlite._transaction.workspace.predicate_queries import (
     fetch_items,
     limits_for,
     send_as_one,
-    unpack_covers,
+    unpack_predicates,
 )
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport.sans_io import Flow, Sleep
@@ -81,32 +81,32 @@ class KeptRows:
 # Rows whose keys begin with that of their parent, as the lines of an order do.
 
 
-class Family(NamedTuple):
+class SiblingPrefetch(NamedTuple):
     """A foreign key in the first columns of a unique key. So an index finds all children of a parent."""
 
     key: tuple[str, ...]  # sorted
     parent: str
     columns: Mapping[str, str]  # for each of the parent's, sorted, that of the child
 
-    def parent_of(self, child: Cover) -> Cover:
+    def parent_of(self, child: Predicate) -> Predicate:
         """Return the cover of the parent, given a cover by the key."""
         values = [child.values[self.key.index(name)] for name in self.columns.values()]
-        return Cover(self.parent, tuple(self.columns), tuple(values))
+        return Predicate(self.parent, tuple(self.columns), tuple(values))
 
-    def siblings_of(self, child: Cover) -> Cover:
+    def siblings_of(self, child: Predicate) -> Predicate:
         """Return the cover of all children of that parent."""
         columns = tuple(sorted(self.columns.values()))
-        return Cover(
+        return Predicate(
             child.table, columns, tuple([child.values[self.key.index(n)] for n in columns])
         )
 
 
-def families_of(layout: Layout, schema: Schema) -> list[Family]:
+def sibling_prefetches_of(layout: Layout, schema: Schema) -> list[SiblingPrefetch]:
     """Return the families in which a table has the children."""
-    return [*_families(layout, schema)]
+    return [*_sibling_prefetches(layout, schema)]
 
 
-def _families(layout: Layout, schema: Schema) -> Iterator[Family]:
+def _sibling_prefetches(layout: Layout, schema: Schema) -> Iterator[SiblingPrefetch]:
     for reference in layout.table.foreign_keys:
         if (parent := schema.table(reference.parent)) is None:
             continue
@@ -115,12 +115,12 @@ def _families(layout: Layout, schema: Schema) -> Iterator[Family]:
         for index in layout.table.unique_indexes:
             first = {fold(name or "") for name in index.columns[: len(columns)]}
             if (key := layout.key_of(index)) and {*reference.columns} == first < {*key}:
-                yield Family(key, reference.parent, columns)
+                yield SiblingPrefetch(key, reference.parent, columns)
 
 
 # After so many rows or statements, other tasks get their turn.
 WORK_BEFORE_PAUSE = 1000
-_MOST_COVERS = 5000  # in one request
+_MOST_PREDICATES = 5000  # in one request
 
 
 class NewRows(NamedTuple):
@@ -130,7 +130,7 @@ class NewRows(NamedTuple):
     has_same_keys: bool  # only other values differ
 
 
-class FetchedCovers:
+class FetchedPredicates:
     """The rows that a transaction has of the server, without its own writes."""
 
     def __init__(
@@ -138,95 +138,99 @@ class FetchedCovers:
     ) -> None:
         self._session, self._log, self._dependencies = session, log, dependencies
         self._schema, self._layouts = schema, layouts_of(schema)
-        self.steps: dict[Cover, CoverStep] = {}
+        self.steps: dict[Predicate, PredicateStep] = {}
         self.kept = KeptRows()
-        self._refused: dict[Cover, str] = {}  # with the reason
+        self._refused: dict[Predicate, str] = {}  # with the reason
         self.scale = 1  # of the limits for fetches
         # The options of the running statement, if a follower or a local file may answer its fetches.
         self.read_options: CallOptions | None = None
         self._avoids_follower = False
         # A cover is from an earlier read, and nobody has asked since whether it has changed.
-        self.has_old_seed = False
+        self.has_stale_cached_read = False
 
     @property
     def has_follower_rows(self) -> bool:
         """Whether a node that may lack a write has given some of them."""
         return self._log.has_read_follower and not self._avoids_follower
 
-    def leave_follower(self) -> list[CoverStep]:
+    def leave_follower(self) -> list[PredicateStep]:
         """Ask only the leader from now on. Return all covers, which the caller has to validate."""
         self._avoids_follower = True
         if self._log.has_read_follower:
-            self._log.forget_seeds()
+            self._log.clear_row_cache()
         return [*self.steps.values()]
 
-    def doubted(self) -> list[CoverStep]:
+    def doubted(self) -> list[PredicateStep]:
         """Return those that others may have changed."""
         doubted = self._log.read_set.doubted(Reliance.WATCHED)
-        return [step for step in doubted if type(step) is CoverStep]
+        return [step for step in doubted if type(step) is PredicateStep]
 
     def raise_limits(self, scale: int) -> None:
         """Let later fetches bring more, and try those again that were too large."""
         self.scale, self._refused = scale, {}
 
-    def widened(self, cover: Cover) -> Cover:
+    def widened(self, predicate: Predicate) -> Predicate:
         """Return what to fetch for a cover. The children of a new parent need one fetch, not one each."""
-        if len(cover.columns) < 2 or cover in self.steps:
-            return cover
-        families: list[Family] = self._schema.keep(
-            families_of, self._layouts[cover.table], self._schema
+        if len(predicate.columns) < 2 or predicate in self.steps:
+            return predicate
+        sibling_prefetches: list[SiblingPrefetch] = self._schema.keep(
+            sibling_prefetches_of, self._layouts[predicate.table], self._schema
         )
-        for family in families:
-            if family.key == cover.columns:
-                parent = self.steps.get(family.parent_of(cover))
+        for sibling_prefetch in sibling_prefetches:
+            if sibling_prefetch.key == predicate.columns:
+                parent = self.steps.get(sibling_prefetch.parent_of(predicate))
                 if (
                     parent
                     and not parent.rows
-                    and (wider := family.siblings_of(cover)) not in self._refused
+                    and (wider := sibling_prefetch.siblings_of(predicate)) not in self._refused
                 ):
                     return wider
-        return cover
+        return predicate
 
-    def is_at_hand(self, cover: Cover) -> bool:
+    def is_at_hand(self, predicate: Predicate) -> bool:
         """Return whether a cover is among the `steps`, or a read has brought it. Raises NeedsServer."""
-        if cover in self._refused:
-            raise NeedsServer(self._refused[cover])
-        if cover in self.steps:
+        if predicate in self._refused:
+            raise NeedsServer(self._refused[predicate])
+        if predicate in self.steps:
             return True
-        if (seed := self._log.seeds.get(cover)) is None:
+        if (cached_read := self._log.row_cache.get(predicate)) is None:
             return False
-        read_set, read = self._log.read_set, seed.read
+        read_set, read = self._log.read_set, cached_read.read
         # A read that has run again may show the same, although other columns have changed.
-        if read.time != seed.time or read.is_void or read_set.is_doubted(read):
+        if read.time != cached_read.time or read.is_void or read_set.is_doubted(read):
             return False
-        time = max(seed.time, read_set.time or 0)
-        self._fill(CoverStep("", NO_ACCESS, is_local=True, cover=cover), seed.rows, time)
-        self.has_old_seed |= time < read_set.latest
+        time = max(cached_read.time, read_set.time or 0)
+        self._fill(
+            PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate),
+            cached_read.rows,
+            time,
+        )
+        self.has_stale_cached_read |= time < read_set.latest
         return True
 
-    def _fill(self, step: CoverStep, rows: Sequence[Row], time: int) -> None:
+    def _fill(self, step: PredicateStep, rows: Sequence[Row], time: int) -> None:
         step.size = size = size_of(rows)
         step.rows, step.time = self.kept.keep(rows, size), time
-        self._dependencies.watch(self._layouts[step.cover.table], step)
-        self.steps[step.cover] = step
+        self._dependencies.watch(self._layouts[step.predicate.table], step)
+        self.steps[step.predicate] = step
 
-    def fetch(self, missing: Sequence[Cover] = ()) -> Flow[None]:
+    def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
         """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
-        if len(missing) > _MOST_COVERS:
+        if len(missing) > _MOST_PREDICATES:
             raise NeedsServer("it uses too many rows")
         session, log, steps = self._session, self._log, self.steps
-        covers = log.seeds.with_siblings(missing)
-        if len(covers) > 1 or (covers and covers[0] in steps):
-            covers = [each for each in dict.fromkeys(covers) if each not in steps]
-        database, limits = session.database, limits_for(len(covers) or 1, self.scale)
-        groups, fetches = fetch_items(self._layouts, covers, limits, database.capabilities)
+        predicates = log.row_cache.with_siblings(missing)
+        if len(predicates) > 1 or (predicates and predicates[0] in steps):
+            predicates = [each for each in dict.fromkeys(predicates) if each not in steps]
+        database, limits = session.database, limits_for(len(predicates) or 1, self.scale)
+        groups, fetches = fetch_items(self._layouts, predicates, limits, database.capabilities)
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
         if log.replica_reads is not None and options is not None and options.allows_local:
             answer = yield from log.replica_reads.fetch(session, log, fetches, options)
         if answer is not None:
-            time, found = answer[0], (yield from unpack_covers(groups, answer[1]))
+            time, found = answer[0], (yield from unpack_predicates(groups, answer[1]))
         else:
             probe = None if log.read_set.is_empty else log.read_set.probe()
             items = (
@@ -235,45 +239,47 @@ class FetchedCovers:
                 else [version_table.CLOCK, *fetches]
             )
             results = None
-            if options is not None and covers:
+            if options is not None and predicates:
                 results = yield from ask_follower(session, items, options)
             is_of_leader = results is None
             if results is not None:
                 log.mark_follower_read()
             # Without a version table, the clock would fail the fetch too.
-            elif len(covers) == 1 and covers[0].columns and database.clock.latest:
+            elif len(predicates) == 1 and predicates[0].columns and database.clock.latest:
                 results = (yield from send_as_one(partial(send_query, session), items)).results
             else:
                 results = (yield from send_query(session, items)).results
-            found = yield from unpack_covers(groups, results[1:])
+            found = yield from unpack_predicates(groups, results[1:])
             probed = results[len(items) - 1] if probe else None
             time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
         if was_exact and not database.capabilities.has_exact_json_reals:
             return (yield from self.fetch(missing))  # an old node may have rounded the REALs
-        self.has_old_seed = False
-        for cover, rows in found.items():
+        self.has_stale_cached_read = False
+        for predicate, rows in found.items():
             if isinstance(rows, str):
-                self._refused[cover] = rows
-            elif cover not in steps:  # another task may have been faster
-                self._fill(CoverStep("", NO_ACCESS, is_local=True, cover=cover), rows, time)
+                self._refused[predicate] = rows
+            elif predicate not in steps:  # another task may have been faster
+                self._fill(
+                    PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate), rows, time
+                )
 
     # Validation
 
-    def refetch(self, steps: Sequence[CoverStep]) -> tuple[list[Group], list[Item]]:
+    def refetch(self, steps: Sequence[PredicateStep]) -> tuple[list[Group], list[Item]]:
         """Return the statements that fetch covers again, after their groups. `find_changes` takes the results."""
-        covers = [*dict.fromkeys([step.cover for step in steps])]
+        predicates = [*dict.fromkeys([step.predicate for step in steps])]
         return fetch_items(
-            self._layouts, covers, FOR_VALIDATION, self._session.database.capabilities
+            self._layouts, predicates, FOR_VALIDATION, self._session.database.capabilities
         )
 
     def find_changes(
-        self, steps: Sequence[CoverStep], groups: Sequence[Group], results: Sequence[Result]
-    ) -> Flow[dict[CoverStep, NewRows]]:
+        self, steps: Sequence[PredicateStep], groups: Sequence[Group], results: Sequence[Result]
+    ) -> Flow[dict[PredicateStep, NewRows]]:
         """Return the covers that have other rows now. Other tasks get their turns meanwhile."""
-        found = yield from unpack_covers(groups, results)
-        changes, work = dict[CoverStep, NewRows](), 0
+        found = yield from unpack_predicates(groups, results)
+        changes, work = dict[PredicateStep, NewRows](), 0
         for step in steps:
-            rows, layout = found[step.cover], self._layouts[step.cover.table]
+            rows, layout = found[step.predicate], self._layouts[step.predicate.table]
             if isinstance(rows, str) or len(rows) != len(step.rows):
                 changes[step] = NewRows(rows, has_same_keys=False)
                 continue
@@ -290,12 +296,12 @@ class FetchedCovers:
                     yield Sleep(0)
         return changes
 
-    def replace(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+    def replace(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
         """Take the rows that covers have at this time."""
         for step, (rows, _) in changes.items():
             if isinstance(rows, str):
-                self._refused[step.cover], step.is_void = rows, True
-                self.steps.pop(step.cover, None)
+                self._refused[step.predicate], step.is_void = rows, True
+                self.steps.pop(step.predicate, None)
             else:
                 self._fill(step, rows, time)
 

@@ -6,14 +6,14 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from pyrqlite._plan.conflicts.predicate import Cover, Layout
+from pyrqlite._plan.conflicts.predicate import Layout, Predicate
 from pyrqlite._plan.conflicts.predicate_regions import existence_of, regions_of
 from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._plan.sandboxing.sandbox_plan import Shows
 from pyrqlite._sql.schema import reachable
 from pyrqlite._transaction.log.read_set import ASSUMED, SHOWN, WATCHED
 from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import CoverStep, Step
+from pyrqlite._transaction.log.steps import PredicateStep, Step
 
 if TYPE_CHECKING:
     from pyrqlite._sandbox.run_result import Attempt
@@ -27,7 +27,7 @@ class Dependencies:
     def __init__(self, log: Log) -> None:
         self._log, self._read_set = log, log.read_set
         # By table: the loaded covers that no result rests on yet, and the tables whose rows may have gone into it.
-        self._unshown: defaultdict[str, dict[CoverStep, None]] = defaultdict(dict)
+        self._unshown: defaultdict[str, dict[PredicateStep, None]] = defaultdict(dict)
         self._sources: defaultdict[str, set[str]] = defaultdict(set)
         self._fetched: set[str] = set()  # the tables that have a cover
         self._shown: set[str] = set()  # the tables on whose values a result has ever rested
@@ -36,16 +36,16 @@ class Dependencies:
 
     # Covers
 
-    def watch(self, layout: Layout, step: CoverStep) -> None:
+    def watch(self, layout: Layout, step: PredicateStep) -> None:
         """Have later requests ask whether the rows of a cover have changed."""
-        read_set, cover = self._read_set, step.cover
-        step.regions = regions_of(layout, cover, step.rows)
+        read_set, predicate = self._read_set, step.predicate
+        step.regions = regions_of(layout, predicate, step.rows)
         read_set.add(step, step.regions, SHOWN if step.is_shown else WATCHED)
-        self._fetched.add(cover.table)
+        self._fetched.add(predicate.table)
         if not step.rows:  # a key is free
             read_set.rely_on(step, step.regions, ASSUMED)
-        elif self._may_be_parent(cover.table) and cover.columns in layout.keys:
-            read_set.rely_on(step, existence_of(layout, cover), ASSUMED)
+        elif self._may_be_parent(predicate.table) and predicate.columns in layout.keys:
+            read_set.rely_on(step, existence_of(layout, predicate), ASSUMED)
 
     def _may_be_parent(self, table: str) -> bool:
         schema = self._log.schema.base
@@ -53,10 +53,10 @@ class Dependencies:
             return False
         return table in schema.references or self._log.changes_schema
 
-    def add_loaded(self, step: CoverStep) -> None:
+    def add_loaded(self, step: PredicateStep) -> None:
         """Record that the next result from its table may show this cover."""
         if not step.is_shown:
-            self._unshown[step.cover.table][step] = None
+            self._unshown[step.predicate.table][step] = None
 
     # Results
 
@@ -119,18 +119,18 @@ class Dependencies:
             return None
         regions: set[Region] = set()
         for values in binding.rows:
-            regions |= existence_of(layout, scan.only_cover(values) if scan else None)
+            regions |= existence_of(layout, scan.only_predicate(values) if scan else None)
         return regions
 
     def _show(self, step: Step, tables: Iterable[str]) -> None:
-        has_covers = False
+        has_predicates = False
         for table in tables:
             self._shown.add(table)
-            for cover in self._unshown.pop(table, ()):
-                cover.is_shown = True
-                self._read_set.rely_on(cover, cover.regions, SHOWN)
-                has_covers = True
-        if has_covers:
+            for predicate in self._unshown.pop(table, ()):
+                predicate.is_shown = True
+                self._read_set.rely_on(predicate, predicate.regions, SHOWN)
+                has_predicates = True
+        if has_predicates:
             self._rely_on(step, ())
 
     def _rely_on(self, step: Step, regions: Collection[Region]) -> None:
@@ -138,16 +138,16 @@ class Dependencies:
         self._read_set.rely_on(step, regions, SHOWN)
 
     def shows_doubted(
-        self, step: Step, attempt: Attempt, covers: Mapping[Cover, CoverStep]
+        self, step: Step, attempt: Attempt, predicates: Mapping[Predicate, PredicateStep]
     ) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
         scan, rows = attempt.plan.changed, step.binding.rows if step.binding else ()
         if len(rows) == 1 and scan and self._existence(step, attempt):
-            cover = scan.only_cover(rows[0])
-            if cover is not None and cover in covers and covers[cover].rows:
-                return self._read_set.is_doubted(covers[cover])
+            predicate = scan.only_predicate(rows[0])
+            if predicate is not None and predicate in predicates and predicates[predicate].rows:
+                return self._read_set.is_doubted(predicates[predicate])
         tables = self._shown_tables(step, attempt)
         return any(
-            type(each) is CoverStep and each.cover.table in tables
+            type(each) is PredicateStep and each.predicate.table in tables
             for each in self._read_set.doubted(WATCHED)
         )

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._database.state.session import Session
 from pyrqlite._fork_safety import fork_barrier
-from pyrqlite._plan.conflicts.predicate import Cover, Row
+from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost
 from pyrqlite._plan.sandboxing.supported_writes import redefined_table
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
@@ -21,9 +21,9 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import Digest
 from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Binding, CoverStep, SavepointStep, Step, Write
+from pyrqlite._transaction.log.steps import Binding, PredicateStep, SavepointStep, Step, Write
 from pyrqlite._transaction.workspace.predicate_queries import scale_for
-from pyrqlite._transaction.workspace.prefetch import WORK_BEFORE_PAUSE, FetchedCovers, NewRows
+from pyrqlite._transaction.workspace.prefetch import WORK_BEFORE_PAUSE, FetchedPredicates, NewRows
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
@@ -72,8 +72,8 @@ _WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
 class _Missing(Exception):
     """The sandbox cannot go on before these covers are fetched; with none, before a pause."""
 
-    def __init__(self, covers: Sequence[Cover] = ()) -> None:
-        self.covers = covers
+    def __init__(self, predicates: Sequence[Predicate] = ()) -> None:
+        self.predicates = predicates
 
 
 class Workspace:
@@ -85,7 +85,7 @@ class Workspace:
         self._capabilities = capabilities = session.database.capabilities
         self._encoding, self.overridden = capabilities.encoding, capabilities.overridden
         self._dependencies = Dependencies(log)
-        self.covers = FetchedCovers(session, log, schema, self._dependencies)
+        self.predicates = FetchedPredicates(session, log, schema, self._dependencies)
         # A cover has changed, and the results of the steps were not compared since.
         self.has_new_rows = False
         self._sandbox: TransactionSandbox | None = None
@@ -95,7 +95,7 @@ class Workspace:
         self._extra: Step | bool = False
         self._work = 0
         # The covers that a statement has missed, and that are not loaded yet; the next one last.
-        self._loading: tuple[Binding, list[Cover]] | None = None
+        self._loading: tuple[Binding, list[Predicate]] | None = None
         # The tables that the first steps, so many, have dropped or altered, or written on the server alone.
         self._disturbed: set[str | None] = set()
         self._examined = 0
@@ -126,8 +126,8 @@ class Workspace:
     def raise_limits(self, cost: int) -> None:
         """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
         self.cost = cost
-        if (scale := scale_for(cost)) != self.covers.scale:
-            self.covers.raise_limits(scale)
+        if (scale := scale_for(cost)) != self.predicates.scale:
+            self.predicates.raise_limits(scale)
             if any(each.binding and each.binding.refused_at for each in self._log.writes):
                 self._extra = True
 
@@ -149,13 +149,13 @@ class Workspace:
             try:
                 attempt = self._attempt(sandbox, binding, binding.rows)
             except _Missing as missing:
-                covers = missing.covers
+                predicates = missing.predicates
             else:
                 # A query and a write that fails leave nothing behind.
                 self._extra = step if attempt.plan.target and not attempt.error else False
                 return attempt
-            rounds += bool(covers)
-            yield from self._wait_for(covers, rounds)
+            rounds += bool(predicates)
+            yield from self._wait_for(predicates, rounds)
 
     def define(self, write: Write) -> Flow[None]:
         """Run DDL after all steps. Raises NeedsServer, and SerializationError."""
@@ -166,7 +166,7 @@ class Workspace:
 
     def shows_doubted(self, step: Step, attempt: Attempt) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
-        return self._dependencies.shows_doubted(step, attempt, self.covers.steps)
+        return self._dependencies.shows_doubted(step, attempt, self.predicates.steps)
 
     def accept(self, step: Step, attempt: Attempt | None = None) -> None:
         """Take the step that has just run as the last one of the log, and have the commit validate its result."""
@@ -225,17 +225,17 @@ class Workspace:
 
     # Validation
 
-    def replace_rows(self, changes: Mapping[CoverStep, NewRows], time: int) -> None:
+    def replace_rows(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
         """Take the rows that covers have at this time. `compare` has to follow."""
         if not changes:
             return
         self._extra = True
         # After increments no result rests on the values, unless ROLLBACK TO makes the success of one a result.
         self.has_new_rows |= bool(self._log.savepoints) or any(
-            self._dependencies.has_shown(step.cover.table) or not new.has_same_keys
+            self._dependencies.has_shown(step.predicate.table) or not new.has_same_keys
             for step, new in changes.items()
         )
-        self.covers.replace(changes, time)
+        self.predicates.replace(changes, time)
 
     def compare(self) -> Flow[None]:
         """Run the steps on new rows. Raises SerializationError if a result is another now."""
@@ -259,14 +259,14 @@ class Workspace:
                 try:
                     self._apply(sandbox, step)
                 except _Missing as missing:
-                    rounds += bool(missing.covers)
-                    yield from self._wait_for(missing.covers, rounds)
+                    rounds += bool(missing.predicates)
+                    yield from self._wait_for(missing.predicates, rounds)
             except NeedsServer:
                 assert isinstance(step, Step)
                 assert step.binding is not None
                 if step.is_local and step.told is not None:
                     raise step.conflict() from None  # it could run before others changed its rows
-                step.binding.refused_at = self.covers.scale
+                step.binding.refused_at = self.predicates.scale
 
     def _clean_sandbox(self) -> TransactionSandbox:
         """Return the sandbox with the first steps of the log, and nothing else."""
@@ -274,7 +274,7 @@ class Workspace:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect"
             )
-        needs_file = self.covers.kept.file is not None
+        needs_file = self.predicates.kept.file is not None
         if self._sandbox is None or needs_file > self._sandbox.is_in_file:
             self._sandbox = take_sandbox(self.schema, self._encoding, is_in_file=needs_file)
             self._applied, self._applied_rows, self._loading = 0, 0, None
@@ -328,7 +328,7 @@ class Workspace:
             self._work += len(binding.rows)
             return True
         assert isinstance(step, Write)
-        if binding is not None and binding.refused_at < self.covers.scale:
+        if binding is not None and binding.refused_at < self.predicates.scale:
             return self._apply_rows(sandbox, binding)
         self._extra = True
         if step.definition is not None:
@@ -353,7 +353,7 @@ class Workspace:
         self, sandbox: TransactionSandbox, binding: Binding, rows: Sequence[Row]
     ) -> Attempt:
         """Run a statement with the covers that are at hand. If it returns, the caller has to set `_extra`."""
-        covers = self.covers
+        predicates = self.predicates
         self._extra = True
         try:
             if self._loading and self._loading[0] is binding:
@@ -361,8 +361,8 @@ class Workspace:
             while (
                 attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
             ).missing:
-                missing = [*dict.fromkeys(map(covers.widened, attempt.missing))]
-                unknown = [*filterfalse(covers.is_at_hand, missing)]
+                missing = [*dict.fromkeys(map(predicates.widened, attempt.missing))]
+                unknown = [*filterfalse(predicates.is_at_hand, missing)]
                 missing.reverse()
                 self._loading = binding, missing
                 if unknown:
@@ -375,25 +375,25 @@ class Workspace:
             raise
         return attempt
 
-    def _load(self, sandbox: TransactionSandbox, covers: list[Cover]) -> None:
+    def _load(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> None:
         """Load the covers that a statement has missed, from the last one on, unless a fetch has failed."""
-        steps = self.covers.steps
-        while covers and (step := steps.get(covers[-1])) is not None:
+        steps = self.predicates.steps
+        while predicates and (step := steps.get(predicates[-1])) is not None:
             if self._work > WORK_BEFORE_PAUSE:
                 raise _Missing
-            is_complete = sandbox.load(step.cover, step.rows)
+            is_complete = sandbox.load(step.predicate, step.rows)
             self._dependencies.add_loaded(step)
             self._work += len(step.rows)
             if not is_complete:
                 raise _Missing
-            covers.pop()
+            predicates.pop()
         self._loading = None
 
-    def _wait_for(self, covers: Sequence[Cover], rounds: int) -> Flow[None]:
+    def _wait_for(self, predicates: Sequence[Predicate], rounds: int) -> Flow[None]:
         if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
             raise NeedsServer("its rows lead to ever more rows")
         self._work = 0
-        if covers:
-            yield from self.covers.fetch(covers)
+        if predicates:
+            yield from self.predicates.fetch(predicates)
         else:
             yield Sleep(0)

@@ -11,7 +11,7 @@ import pytest
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.workspace.prefetch import FetchedCovers
+from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
@@ -309,7 +309,7 @@ def test_a_slow_increment_notices_other_programs(
 def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
     one.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
-    with mock.patch.object(FetchedCovers, "refetch", side_effect=AssertionError):
+    with mock.patch.object(FetchedPredicates, "refetch", side_effect=AssertionError):
         one.execute(WITHDRAW, (2,))
     assert query(one, BALANCE, 1) == [(10,)]
     one.commit()

@@ -13,10 +13,10 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
-from pyrqlite._plan.conflicts.predicate import Cover
+from pyrqlite._plan.conflicts.predicate import Predicate
 from pyrqlite._protocol.messages import Result
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
-from pyrqlite._transaction.workspace.predicate_queries import unpack_covers
+from pyrqlite._transaction.workspace.predicate_queries import unpack_predicates
 from pyrqlite._transaction.workspace.workspace import Workspace
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import RunningServer, fresh
@@ -257,7 +257,7 @@ def test_dry_runs_end_when_a_fetch_is_cheaper(one: Connection, is_committed: boo
 
 def test_a_large_fetch_lets_other_tasks_run() -> None:
     result = Result(["r"], [""], [[",\n".join(['[1,"some text"]'] * 100_000)]], 0, 0, None)
-    assert len([*unpack_covers([[Cover("t")]], [result])]) > 5
+    assert len([*unpack_predicates([[Predicate("t")]], [result])]) > 5
 
 
 def test_one_warning_names_the_cause(one: Connection) -> None:

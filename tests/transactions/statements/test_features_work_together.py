@@ -77,6 +77,6 @@ def test_nothing_runs_locally_after_a_write_in_unknown_sql(
     other.execute("INSERT INTO t VALUES (1, 0, '')")
     assert query(one, "SELECT id FROM t") == [(1,)]
     with monkeypatch.context() as patch:  # as if Python's SQLite were too old for it
-        patch.setattr("pyrqlite._plan.conflicts.read_write_sets.footprint", lambda *_: None)
+        patch.setattr("pyrqlite._plan.conflicts.read_write_sets.used_tables", lambda *_: None)
         one.execute("UPDATE t SET id = 1000")
     assert one.execute("DELETE FROM t WHERE id = 1").rowcount == 0

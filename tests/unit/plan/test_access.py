@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from pyrqlite._plan.conflicts import predicate_regions, read_write_sets, regions
 from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, Access
+from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
-from pyrqlite._plan.plan import access_of
+from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
@@ -70,18 +70,18 @@ AT_X = f"customers.email:{bucket('x')}"
     ],
 )  # fmt: skip
 def test_names(sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]) -> None:
-    found = access_of(parse(sql), [values], SHOP)
+    found = rw_sets_of(parse(sql), [values], SHOP)
     assert found.read_set == reads
     assert found.write_set == writes
 
 
 def test_without_a_schema_nothing_is_known() -> None:
-    assert access_of(parse("SELECT 1"), [()], None) is UNKNOWN
-    assert access_of(parse("DROP TABLE t"), [()], None) is DEFINITION
+    assert rw_sets_of(parse("SELECT 1"), [()], None) is UNKNOWN
+    assert rw_sets_of(parse("DROP TABLE t"), [()], None) is DEFINITION
 
 
 def test_rows_after_a_column_are_read_by_their_keys() -> None:
-    found = access_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
+    found = rw_sets_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
     keys = 'SELECT "orders"."id" FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
     assert found.keys == [keys, 7]
     assert found.with_keys([[1], [1026]]) == {
@@ -122,20 +122,20 @@ def test_joins(source: str, reads: str) -> None:
 
 
 def test_errors_depend_on_whole_tables() -> None:
-    assert access_of(parse("DELETE FROM orders WHERE id = 5"), [()], SHOP).wide == {"orders*"}
+    assert rw_sets_of(parse("DELETE FROM orders WHERE id = 5"), [()], SHOP).wide == {"orders*"}
     assert UNKNOWN.wide == {ANYTHING}
 
 
 def test_many_rows_have_the_names_of_each() -> None:
     statement = parse("INSERT INTO orders VALUES (?, ?, ?)")
-    found = access_of(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
+    found = rw_sets_of(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
     assert found.read_set == frozenset()
     assert found.write_set == {"orders*", "orders:1", "orders:2", "orders.customer:7"}
-    found = access_of(statement, [(None, 7, "a")] * 2, SHOP)
+    found = rw_sets_of(statement, [(None, 7, "a")] * 2, SHOP)
     assert found.write_set == {"orders*", "orders!", "orders.customer:7"}
-    found = access_of(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
+    found = rw_sets_of(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
     assert found.write_set == {"orders*", "orders!"}
-    found = access_of(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
+    found = rw_sets_of(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
     assert found.read_set == {"orders!", "orders:1", "orders:2"}
 
 
@@ -144,7 +144,7 @@ def test_many_rows_have_the_names_of_each() -> None:
 
 def read_names(database: Database, sql: Sql) -> frozenset[str]:
     """The names of all that a statement reads now."""
-    found = access_of(parse(sql.text), [sql.values], database.schema)
+    found = rw_sets_of(parse(sql.text), [sql.values], database.schema)
     if found.keys is None:
         return found.read_set
     return found.with_keys(database.ask(found.keys))
@@ -155,7 +155,7 @@ def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
     seen = [(read, read_names(database, read), database.show(read)) for read in reads]
     changes = 0
     for write in writes:
-        found = access_of(parse(write.text), [write.values], database.schema)
+        found = rw_sets_of(parse(write.text), [write.values], database.schema)
         with database.rolled_back():
             done = database.show(write)
             if done.error is not None:
@@ -192,7 +192,11 @@ def _exact_bucket(value: Value) -> int | None:
 
 # What the rules must not leave out.
 SABOTAGES: dict[str, tuple[object, str, object]] = {
-    "the keys after a column's value": (Access, "with_keys", lambda found, keys: found.read_set),
+    "the keys after a column's value": (
+        ReadWriteSets,
+        "with_keys",
+        lambda found, keys: found.read_set,
+    ),
     "the new values of columns": (read_write_sets, "_enter", lambda *_: None),
     "that collations take texts for equal": (regions, "bucket", _exact_bucket),
 }
@@ -294,4 +298,4 @@ def test_nocase_looks_at_nothing_after_a_nul() -> None:
 
 def test_the_rows_of_returning_may_depend_on_other_tables() -> None:
     sql = "INSERT INTO customers(id) VALUES (1) RETURNING (SELECT count(*) FROM orders)"
-    assert access_of(parse(sql), [()], SHOP).read_set == {"customers*", "orders*"}
+    assert rw_sets_of(parse(sql), [()], SHOP).read_set == {"customers*", "orders*"}

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan.binding import used_tables as footprint_module
-from pyrqlite._plan.binding.used_tables import Footprints, _recorder, reach
+from pyrqlite._plan.binding.used_tables import UsedTablesFinder, _recorder, reach
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
@@ -52,7 +52,7 @@ def schema_with(old: str, new: str) -> Schema:
     ],
 )
 def test_footprints(sql: str, read: str, written: str, is_direct: bool) -> None:
-    found = Footprints(SCHEMA).find(parse(sql))
+    found = UsedTablesFinder(SCHEMA).find(parse(sql))
     assert found is not None
     assert found.read == {*read.split()}
     assert found.written == {*written.split()}
@@ -75,7 +75,7 @@ def test_reads_that_sqlite_does_not_report(sql: str) -> None:
         "CREATE VIEW w AS SELECT * FROM v",
         "CREATE TRIGGER g AFTER DELETE ON c BEGIN INSERT INTO a SELECT * FROM b; END",
     )
-    found = Footprints(database.schema).find(parse(sql))
+    found = UsedTablesFinder(database.schema).find(parse(sql))
     assert found is not None
     assert "b" in found.read
 
@@ -115,7 +115,7 @@ def test_views_and_triggers(sql: str, names: str) -> None:
 
 
 def test_a_trigger_that_only_the_server_understands() -> None:
-    footprints = Footprints(schema_with("VALUES (1)", "VALUES (new syntax)"))
+    footprints = UsedTablesFinder(schema_with("VALUES (1)", "VALUES (new syntax)"))
     assert footprints.find(parse("UPDATE parents SET x = 1")) is None
     assert footprints.find(parse("SELECT * FROM parents")) is not None
 
@@ -124,39 +124,41 @@ def test_a_trigger_that_only_the_server_understands() -> None:
     ("default", "written"), [("1_000", {"parents", "children"}), ("(new syntax)", None)]
 )
 def test_a_cascade_into_newer_sql(default: str, written: set[str] | None) -> None:
-    footprints = Footprints(schema_with("CASCADE", f"CASCADE DEFAULT {default}"))
+    footprints = UsedTablesFinder(schema_with("CASCADE", f"CASCADE DEFAULT {default}"))
     found = footprints.find(parse("DELETE FROM parents WHERE id = 1"))
     assert (None if found is None else found.written) == written
     assert footprints.find(parse("DELETE FROM log")) is not None
 
 
 def test_a_keyword_inside_a_name_hides_no_read() -> None:
-    found = Footprints(SCHEMA).find(parse("SELECT a AS housing, a AS parents FROM log"))
+    found = UsedTablesFinder(SCHEMA).find(parse("SELECT a AS housing, a AS parents FROM log"))
     assert found is not None
     assert found.read == {"log"}
 
 
 def test_updated_columns() -> None:
-    found = Footprints(SCHEMA).find(parse("UPDATE children SET parent = 1, Id = 2 WHERE id = 1"))
+    found = UsedTablesFinder(SCHEMA).find(
+        parse("UPDATE children SET parent = 1, Id = 2 WHERE id = 1")
+    )
     assert found is not None
     assert found.updated == ("id", "parent")
 
 
 def test_what_is_not_understood_has_no_footprint() -> None:
-    assert Footprints(SCHEMA).find(parse("SELECT * FROM nowhere")) is None
+    assert UsedTablesFinder(SCHEMA).find(parse("SELECT * FROM nowhere")) is None
 
 
 def test_foreign_keys_do_nothing_where_they_are_not_enforced() -> None:
     database = Database(
         "CREATE TABLE t(id INTEGER PRIMARY KEY, parent REFERENCES nowhere ON DELETE CASCADE)"
     )
-    found = Footprints(database.schema).find(parse("DELETE FROM t WHERE id = 1"))
+    found = UsedTablesFinder(database.schema).find(parse("DELETE FROM t WHERE id = 1"))
     assert found is not None
     assert found.is_direct
 
 
 def test_the_copy_of_a_schema_goes_with_it() -> None:
-    footprints = Footprints(SCHEMA)
+    footprints = UsedTablesFinder(SCHEMA)
     assert footprints.find(parse("SELECT 1")) is not None
     gone = weakref.ref(footprints)
     del footprints
@@ -180,7 +182,7 @@ def check_random(seed: int) -> bool:
     """Each table that a write changes is written, and each that changes what a query shows is read."""
     made = RandomSql(seed)
     database = made.database
-    find, before = Footprints(database.schema).find, Database()
+    find, before = UsedTablesFinder(database.schema).find, Database()
     database.connection.backup(before.connection)
     for sql in [made.write() for _ in range(20)]:
         with database.rolled_back():

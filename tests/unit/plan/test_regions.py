@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan.binding.used_tables import Footprints
+from pyrqlite._plan.binding.used_tables import UsedTablesFinder
 from pyrqlite._plan.conflicts import predicate, predicate_regions, regions
-from pyrqlite._plan.conflicts.predicate import Cover, layouts_of
-from pyrqlite._plan.plan import access_of
+from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
+from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
@@ -77,14 +77,14 @@ class Case:
         )
         return self.sql(choice(forms))
 
-    def cover(self) -> Cover:
+    def predicate(self) -> Predicate:
         names = tuple(sorted(self.lookup()))
-        return Cover("t", names, tuple(self.random.choices(self.pool, k=len(names))))
+        return Predicate("t", names, tuple(self.random.choices(self.pool, k=len(names))))
 
-    def rows(self, cover: Cover) -> list[tuple[Value, ...]]:
-        where = " AND ".join(f"{name} = ?" for name in cover.columns)
+    def rows(self, predicate: Predicate) -> list[tuple[Value, ...]]:
+        where = " AND ".join(f"{name} = ?" for name in predicate.columns)
         query = f"SELECT {','.join(self.layout.columns)} FROM t WHERE {where}"
-        return sorted(self.database.ask([query, *cover.values]), key=repr)
+        return sorted(self.database.ask([query, *predicate.values]), key=repr)
 
 
 def check_statements(seed: int) -> None:
@@ -94,20 +94,20 @@ def check_statements(seed: int) -> None:
 
 def check_covers(seed: int) -> None:
     case = Case(seed)
-    seen = [(cover := case.cover(), case.rows(cover)) for _ in range(24)]
+    seen = [(watched := case.predicate(), case.rows(watched)) for _ in range(24)]
     for write in [case.write() for _ in range(16)]:
-        written = access_of(parse(write.text), [write.values], case.database.schema).write_set
+        written = rw_sets_of(parse(write.text), [write.values], case.database.schema).write_set
         with case.database.rolled_back():
             case.database.show(write)
-            for cover, rows in seen:
-                if (now := case.rows(cover)) != rows:
-                    assert written & predicate_regions.regions_of(case.layout, cover, rows), (
-                        cover,
+            for watched, rows in seen:
+                if (now := case.rows(watched)) != rows:
+                    assert written & predicate_regions.regions_of(case.layout, watched, rows), (
+                        watched,
                         write,
                     )
-                if rows and not now and cover.columns in case.layout.keys:
-                    existence = predicate_regions.existence_of(case.layout, cover)
-                    assert written & existence, (cover, write)
+                if rows and not now and watched.columns in case.layout.keys:
+                    existence = predicate_regions.existence_of(case.layout, watched)
+                    assert written & existence, (watched, write)
 
 
 @examples(60)
@@ -119,7 +119,7 @@ def test_regions_meet_if_a_write_changes_a_result_or_a_cover(seed: int) -> None:
 
 SABOTAGES: dict[str, tuple[object, str, object]] = {
     "REPLACE": (
-        Footprints,
+        UsedTablesFinder,
         "_vacated",
         lambda own, _, __, writes: {each.table for each in writes if own._vacates(each)},
     ),
@@ -155,11 +155,14 @@ def test_orders_at_other_tills_share_no_region() -> None:
     )
     join = "SELECT * FROM till t JOIN sale s ON s.shop = t.shop AND s.till = t.id WHERE t.shop = 1 AND t.id = 1"
     read = {*read_names(database, Sql(join))}
-    for cover in Cover("till", ("id", "shop"), (1, 1)), Cover("sale", ("shop", "till"), (1, 1)):
-        read |= predicate_regions.regions_of(layouts_of(database.schema)[cover.table], cover, [])
+    for each in (
+        Predicate("till", ("id", "shop"), (1, 1)),
+        Predicate("sale", ("shop", "till"), (1, 1)),
+    ):
+        read |= predicate_regions.regions_of(layouts_of(database.schema)[each.table], each, [])
     for write in (
         "UPDATE till SET next_sale = 2 WHERE shop = 1 AND id = ?",
         "INSERT INTO sale VALUES (1, ?, 1)",
     ):
-        assert read & access_of(parse(write), [(1,)], database.schema).write_set
-        assert not read & access_of(parse(write), [(2,)], database.schema).write_set
+        assert read & rw_sets_of(parse(write), [(1,)], database.schema).write_set
+        assert not read & rw_sets_of(parse(write), [(2,)], database.schema).write_set

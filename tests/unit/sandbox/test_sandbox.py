@@ -5,7 +5,7 @@ from __future__ import annotations
 import apsw
 
 from pyrqlite._plan.binding.schema_copy import copy_schema
-from pyrqlite._plan.conflicts.predicate import Cover, layouts_of
+from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
 from pyrqlite._plan.plan import plan
 from pyrqlite._sandbox.run_result import Attempt
 from pyrqlite._sandbox.sandbox import Sandbox
@@ -32,14 +32,14 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
 
     def load_and_update(key: int) -> Attempt:
         assert not isinstance(update, str)
-        sandbox.load(Cover("shelf", ("id",), (key,)), [(key, 1)])
+        sandbox.load(Predicate("shelf", ("id",), (key,)), [(key, 1)])
         return sandbox.run(update, [(key,)], range(0), {})
 
     sandbox._sqlite.authorizer = authorize
     assert load_and_update(1).missing
     sandbox.reset()  # its hooks are committed now
-    sandbox.load(Cover("product", ("id",), (1,)), [(1,)])
-    sandbox.load(Cover("product", ("id",), (9,)), [])
+    sandbox.load(Predicate("product", ("id",), (1,)), [(1,)])
+    sandbox.load(Predicate("product", ("id",), (9,)), [])
     assert "FOREIGN KEY" in str(load_and_update(2).error)
     compiled.clear()
     assert "FOREIGN KEY" in str(load_and_update(3).error)
