@@ -16,7 +16,7 @@ from typing import Any
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.stable_column_names import add_value
 from pyrqlite._plan.binding.column_values import Operand, has_subquery
-from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry, compare_alike
+from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry, compare_like_parameter
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, layouts_of
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import operations_in
@@ -174,7 +174,9 @@ class _QueryScans(Scans):
                         if (
                             isinstance(other, Cell)
                             and isinstance(scan, _PrivateScan)
-                            and compare_alike(cell.table, cell.column, other.table, other.column)
+                            and compare_like_parameter(
+                                cell.table, cell.column, other.table, other.column
+                            )
                         ):
                             listed = scan.listed(other.column.name, self.places, self.given)
                             return (

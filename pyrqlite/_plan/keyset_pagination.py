@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_alike, own_entries
+from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
 from pyrqlite._protocol.messages import Item, Result, first_error, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
@@ -242,7 +242,7 @@ def _fixed_columns(entry: ScopeEntry, table: Table, earlier: Sequence[ScopeEntry
         or (
             (other := term.partner) is not None
             and other.entry in earlier
-            and compare_alike(table, term.column, other.table, other.column)
+            and compare_like_parameter(table, term.column, other.table, other.column)
         )
     }
 

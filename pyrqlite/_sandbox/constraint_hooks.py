@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand
-from pyrqlite._plan.binding.where_terms import compare_alike
+from pyrqlite._plan.binding.where_terms import compare_like_parameter
 from pyrqlite._plan.conflicts.predicate import Layout
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.scans import Scan, Scans
@@ -262,7 +262,7 @@ def _children_lookup(parent: Table, child: Layout, key: ForeignKey) -> _Lookup:
     columns, scan = _parent_columns(key, parent), _scan_by(child, key.columns)
     for name, parent_name in zip(key.columns, columns, strict=True):
         own, other = child.table.column(name), parent.column(parent_name)
-        if not (own and other and compare_alike(child.table, own, parent, other)):
+        if not (own and other and compare_like_parameter(child.table, own, parent, other)):
             scan.terms.pop(name, None)
     return _Lookup(Hook([scan], is_check=not key.has_action), columns)
 

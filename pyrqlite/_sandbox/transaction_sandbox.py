@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER, PartialCopy
+from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER, LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, layouts_of
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost
@@ -67,7 +67,7 @@ class TransactionSandbox:
     def __init__(self, schema: Schema, encoding: str, *, is_in_file: bool = False) -> None:
         self.is_in_file = is_in_file
         copy = empty_copy(encoding, cached_statements=200, is_in_file=is_in_file)
-        self._parts = PartialCopy(schema, copy)
+        self._parts = LazySchemaCopy(schema, copy)
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
         self._cursor = self._sqlite.cursor()  # for statements that do not run inside of others

@@ -305,7 +305,7 @@ SABOTAGES = {
     "unique value": (f"{HOOKS}.duplicates", returns([])),
     "parent": (f"{HOOKS}.parents", returns([])),
     "children": (f"{HOOKS}.children", returns([])),
-    "collation of OLD": ("_plan.sandboxing.scans.compare_alike", returns(True)),
+    "collation of OLD": ("_plan.sandboxing.scans.compare_like_parameter", returns(True)),
     "automatic key in a trigger": (
         f"{SANDBOX}.TransactionSandbox._on_automatic_key",
         returns(None),

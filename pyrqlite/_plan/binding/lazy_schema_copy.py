@@ -19,7 +19,7 @@ PLACEHOLDER = f"{INTERNAL_PREFIX}placeholder"
 _SEQUENCES = "sqlite_sequence"
 
 
-class PartialCopy:
+class LazySchemaCopy:
     """Makes the objects of a schema in an empty copy. All names are folded, and need not be those of objects."""
 
     def __init__(self, schema: Schema, copy: SchemaCopy) -> None:

@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.binding.cascades import consequences, fired_by, own_changes
 from pyrqlite._plan.binding.column_values import names_in
-from pyrqlite._plan.binding.lazy_schema_copy import PartialCopy
+from pyrqlite._plan.binding.lazy_schema_copy import LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -83,7 +83,7 @@ class UsedTablesFinder:
         self._enforces_foreign_keys = schema.enforces_foreign_keys
         self._tracked, self._has_recursion = schema.tracked, schema.has_recursion
         self._copy = empty_copy("UTF-8")
-        self._parts = PartialCopy(schema, self._copy)
+        self._parts = LazySchemaCopy(schema, self._copy)
         # The server may have them off. Then the footprint is too large, never too small.
         self._copy.connection.pragma("recursive_triggers", True)
         self._actions: list[_Action] = []

@@ -226,7 +226,7 @@ def compare_unconverted(column: Column, other: Column) -> bool:
     return not has_any and (len(affinities) == 1 or affinities.isdisjoint(("TEXT", "BLOB")))
 
 
-def compare_alike(table: Table, column: Column, other_table: Table, other: Column) -> bool:
+def compare_like_parameter(table: Table, column: Column, other_table: Table, other: Column) -> bool:
     """Return whether two columns are equal exactly if one equals the other's value as a parameter."""
     is_same_collation = table.collation(column) == other_table.collation(other)
     return is_same_collation and compare_unconverted(column, other)

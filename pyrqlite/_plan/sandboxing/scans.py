@@ -24,7 +24,7 @@ from pyrqlite._plan.binding.where_terms import (
     Scope,
     ScopeEntry,
     Term,
-    compare_alike,
+    compare_like_parameter,
     scope_of_select,
     with_inner,
     without_parentheses,
@@ -287,7 +287,7 @@ class Scans:
             scan.terms[name] = term.operands
         elif term.partner is not None:
             source, table, other = term.partner
-            if not compare_alike(scan.layout.table, term.column, table, other):
+            if not compare_like_parameter(scan.layout.table, term.column, table, other):
                 return
             if source.is_trigger_row:
                 self.arguments.append(f"{source.alias}.{quote_name(other.name)}")

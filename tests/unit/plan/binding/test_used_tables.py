@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan.binding import used_tables as footprint_module
+from pyrqlite._plan.binding import used_tables
 from pyrqlite._plan.binding.used_tables import UsedTablesFinder, _recorder, reach
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
@@ -51,7 +51,7 @@ def schema_with(old: str, new: str) -> Schema:
         ("SELECT * FROM sqlite_schema", "sqlite_master", "", True),
     ],
 )
-def test_footprints(sql: str, read: str, written: str, is_direct: bool) -> None:
+def test_used_tables(sql: str, read: str, written: str, is_direct: bool) -> None:
     found = UsedTablesFinder(SCHEMA).find(parse(sql))
     assert found is not None
     assert found.read == {*read.split()}
@@ -115,19 +115,19 @@ def test_views_and_triggers(sql: str, names: str) -> None:
 
 
 def test_a_trigger_that_only_the_server_understands() -> None:
-    footprints = UsedTablesFinder(schema_with("VALUES (1)", "VALUES (new syntax)"))
-    assert footprints.find(parse("UPDATE parents SET x = 1")) is None
-    assert footprints.find(parse("SELECT * FROM parents")) is not None
+    finder = UsedTablesFinder(schema_with("VALUES (1)", "VALUES (new syntax)"))
+    assert finder.find(parse("UPDATE parents SET x = 1")) is None
+    assert finder.find(parse("SELECT * FROM parents")) is not None
 
 
 @pytest.mark.parametrize(
     ("default", "written"), [("1_000", {"parents", "children"}), ("(new syntax)", None)]
 )
 def test_a_cascade_into_newer_sql(default: str, written: set[str] | None) -> None:
-    footprints = UsedTablesFinder(schema_with("CASCADE", f"CASCADE DEFAULT {default}"))
-    found = footprints.find(parse("DELETE FROM parents WHERE id = 1"))
+    finder = UsedTablesFinder(schema_with("CASCADE", f"CASCADE DEFAULT {default}"))
+    found = finder.find(parse("DELETE FROM parents WHERE id = 1"))
     assert (None if found is None else found.written) == written
-    assert footprints.find(parse("DELETE FROM log")) is not None
+    assert finder.find(parse("DELETE FROM log")) is not None
 
 
 def test_a_keyword_inside_a_name_hides_no_read() -> None:
@@ -144,7 +144,7 @@ def test_updated_columns() -> None:
     assert found.updated == ("id", "parent")
 
 
-def test_what_is_not_understood_has_no_footprint() -> None:
+def test_what_is_not_understood_has_no_used_tables() -> None:
     assert UsedTablesFinder(SCHEMA).find(parse("SELECT * FROM nowhere")) is None
 
 
@@ -158,10 +158,10 @@ def test_foreign_keys_do_nothing_where_they_are_not_enforced() -> None:
 
 
 def test_the_copy_of_a_schema_goes_with_it() -> None:
-    footprints = UsedTablesFinder(SCHEMA)
-    assert footprints.find(parse("SELECT 1")) is not None
-    gone = weakref.ref(footprints)
-    del footprints
+    finder = UsedTablesFinder(SCHEMA)
+    assert finder.find(parse("SELECT 1")) is not None
+    gone = weakref.ref(finder)
+    del finder
     gc.collect()
     assert gone() is None
 
@@ -215,6 +215,6 @@ def _direct_recorder(actions: list[Any]) -> Callable[..., int]:
 
 
 def test_finds_that_views_and_triggers_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(footprint_module, "_recorder", _direct_recorder)
+    monkeypatch.setattr(used_tables, "_recorder", _direct_recorder)
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))
