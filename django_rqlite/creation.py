@@ -151,7 +151,7 @@ class DatabaseCreation(BaseDatabaseCreation):
         options = {
             key: value
             for key, value in self.connection.settings_dict["OPTIONS"].items()
-            if key not in ("isolation_level", "replica", "local")
+            if key not in ("isolation_level", "replica")
         }
         connection = pyrqlite.connect(address, **options, autocommit=True)
         with contextlib.closing(connection), _empty_database() as file:

@@ -57,8 +57,8 @@ def connection_parameters(
     params = _options(settings_dict)
     is_test = settings_dict.get("TEST", {}).get(RUNNING)
     if is_test:
-        # These files have the real database.
-        params = {key: value for key, value in params.items() if key not in ("replica", "local")}
+        # The replica has the real database.
+        params = {key: value for key, value in params.items() if key != "replica"}
     if _is_url(name):
         given = {key: settings_dict.get(key.upper()) for key in ("user", "password")}
         if settings_dict.get("PORT"):

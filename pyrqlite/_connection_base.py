@@ -20,7 +20,6 @@ from pyrqlite._database.delivery.exactly_once import IdempotentWrite
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.session import (
     ConnectionState,
-    Outcome,
     Replica,
     call_options,
     pending_writes,
@@ -36,7 +35,6 @@ from pyrqlite._logging import LoggedCall, in_listener, is_in_handler
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite._watch import end_watches
 from pyrqlite.errors import (
     InterfaceError,
     OutcomeUnknownError,
@@ -277,12 +275,6 @@ class BaseConnection(Generic[R]):
             cursor.row_factory = row_factory
         return cursor
 
-    def _rows_of(self, outcome: Outcome) -> list[Any]:
-        """Return the rows of an outcome as a cursor returns them."""
-        cursor = self._cursor_class(self)
-        cursor._set_result(outcome)
-        return cursor.fetchall()
-
     def _with_recovery(self, session: EngineSession, flow: Flow[T]) -> Flow[T]:
         """Return `flow` with what comes before and after it.
 
@@ -339,7 +331,6 @@ class BaseConnection(Generic[R]):
         session, self._session = self._session, None
         if session is None:
             return None
-        end_watches(session)
         self._saved_mode = session.mode
         if (transaction := session.transaction) is not None:
             transaction.discard()

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
 from logging import INFO
-from queue import SimpleQueue
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
@@ -31,7 +30,6 @@ from pyrqlite._runner import run
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite._watch import WatchedQuery
 from pyrqlite.cursor import Cursor
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.events import listeners
@@ -116,7 +114,7 @@ class Connection(BaseConnection[R]):
     def _read_at_once(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
-        """Return the rows of a query from the local file; None if it needs `run`."""
+        """Return the rows of a query from the replica; None if it needs `run`."""
         session = self._session
         replica: Replica | None = None if session is None else session.database.replica
         if session is None or replica is None or type(operation) is not str or listeners:
@@ -147,34 +145,6 @@ class Connection(BaseConnection[R]):
         The errors are those of `Cursor.executescript`.
         """
         return self._cursor_class(self).executescript(sql_script)
-
-    def watch(
-        self, operation: str, parameters: Parameters | None = None
-    ) -> Generator[list[R], None, None]:
-        """Yield the rows of a query now, and again whenever they have changed.
-
-        It notices a change within 20 ms after the `local` file has it, else within a second. The query runs outside
-        of transactions. The writes of other programs count for tables that are tracked.
-
-        Raises ProgrammingError if the statement is not a query, and the errors of `execute`.
-        """
-        # Unlike an Event, it has no lock that a fork could leave held.
-        changed: SimpleQueue[None] = SimpleQueue()
-
-        def notify() -> None:
-            if changed.empty():
-                changed.put(None)
-
-        watch = WatchedQuery(self.session, self.defaults, notify)
-        try:
-            while True:
-                flow = watch.read(operation, parameters)
-                outcome = run(flow, self.session.cluster.transport.send)
-                if outcome is not None:
-                    yield self._rows_of(outcome)
-                changed.get()
-        finally:
-            watch.end()
 
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True

@@ -152,11 +152,6 @@ class Options(Generic[R]):
         None,
         str,
     )
-    local: str | None = _cluster_option(
-        "The SQLite file of a node on this machine, which then answers small reads, or `auto` to find it.",
-        None,
-        str,
-    )
     timeout: float | None = _option(
         "How many seconds each attempt waits for a response; None waits forever.", 60.0, _seconds
     )
@@ -199,14 +194,9 @@ class Options(Generic[R]):
         True,
         _boolean,
     )
-    freeze: bool = _option(
-        "Replace clocks and random numbers in writes with constants, so that all nodes "
-        "store the same values.",
-        True,
-        _boolean,
-    )
     clock: Callable[[], float] | None = _option(
-        "A function that returns the current time, used by freeze in place of time.time.", None
+        "A function that returns the time that writes store as the current one, in place of time.time.",
+        None,
     )
     max_redirects: int = _cluster_option(
         "How many redirects to the leader to follow for each request; -1 sets no limit.",
@@ -291,16 +281,8 @@ class Options(Generic[R]):
         if self.max_request_bytes < 1:
             raise InterfaceError("max_request_bytes is a number of bytes, 1 at the least")
         make_selector(self.read_from)
-        if self.replica is not None and self.local is not None:
-            raise InterfaceError(
-                "replica and local both name a file to read: leave one of them out"
-            )
         if self.replica in ("", "auto", ":memory:"):
             raise InterfaceError("replica needs the path of a file, as in replica=app.db")
-        if self.local is not None and self.is_embedded:
-            raise InterfaceError(
-                "local is for nodes: a server in this process needs no file of one"
-            )
 
     def _check_address(self) -> None:
         # No message shows a part of an address: in a malformed one, a password can be anywhere.

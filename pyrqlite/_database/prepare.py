@@ -128,8 +128,7 @@ def prepare(
     frozen, completed, given = statement, plan, rows
     if session.database.capabilities.has_mixed_reals:
         _warn_of_reals(session, plan, rows)
-    # The server does not replace clocks in a write with RETURNING: its parser never sees it.
-    if (options.freeze or statement.has_returning) and not plan.is_constant:
+    if not plan.is_constant:
         _check(session, plan.constants, options)
         completed, calls = plan.completed or plan, plan.constants.calls
         # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.

@@ -27,7 +27,6 @@ from pyrqlite._facade.total_changes import TotalChanges
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import hides_locals
@@ -137,16 +136,6 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
     def _allow_end(self, verb: str) -> None:
         if self.in_transaction:
             self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
-
-    def watch(
-        self, operation: str, parameters: Parameters | None = None
-    ) -> Generator[list[Any], None, None]:
-        """Yield the rows of a query whenever they have changed, as `pyrqlite.Connection.watch` does.
-
-        Raises its errors, and those of an authorizer that denies or hides something.
-        """
-        self._check_for_server(operation)
-        return super().watch(operation, parameters)
 
     def _check_for_server(self, query: str) -> None:
         """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""

@@ -18,8 +18,6 @@ class Endpoint(NamedTuple):
     path: str
     # Only RETURNING and EXPLAIN need the server's parser, which fails for some statements.
     is_parsed: bool = False
-    # The server replaces clocks and random numbers. That damages statements, so the driver usually does it.
-    is_rewritten: bool = False
     # All statements are applied or none, and all see one snapshot.
     is_transaction: bool = False
     # The read consistency, in lower case.
@@ -40,9 +38,10 @@ def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:
     """Return the fields that are set, by the names that they have in a URL."""
     fields: dict[str, str | bool | None] = {
         "blob_array": True,
-        "norwrandom": not endpoint.is_rewritten,
-        "norwtime": not endpoint.is_rewritten,
-        "noparse": not (endpoint.is_parsed or endpoint.is_rewritten),
+        # The server's own replacement of clocks and random numbers damages statements, so the driver does that.
+        "norwrandom": True,
+        "norwtime": True,
+        "noparse": not endpoint.is_parsed,
         "transaction": endpoint.is_transaction,
         "level": endpoint.level,
         # The default is 10 s. After this time the driver reads at the level strong.

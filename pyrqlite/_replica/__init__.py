@@ -38,8 +38,7 @@ class FileReplica:
     @classmethod
     def open(cls, options: Options, capabilities: Capabilities) -> FileReplica:
         """Raises InterfaceError if the path has another file."""
-        if options.replica is None:  # this goes with `local=`
-            return cls(lambda _: FileFreshness(options.local), capabilities)
+        assert options.replica is not None
         check_path(path := os.path.realpath(options.replica))
         return cls(partial(ReplicaFreshness, path), capabilities)
 

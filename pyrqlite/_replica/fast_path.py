@@ -34,7 +34,7 @@ def read_at_once(
         return None
     # A new query is planned in a flow, since a fork waits for that.
     planned = local.file.queries.get(sql.strip(" \t\n;"))
-    if planned is None or planned.plan is None or not options.allows_local or options.queue:
+    if planned is None or planned.plan is None or not options.allows_replica or options.queue:
         return None
     has_own = session.state.settings or (session.client and not session.client.is_empty)
     if has_own or session.streams or session.interrupted_writes:

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -35,7 +35,7 @@ from pyrqlite._fork_safety import before_fork, with_lock
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.sandboxing.supported_sql import is_supported_call, reads_clock
-from pyrqlite._protocol.messages import Rows, parts_of
+from pyrqlite._protocol.messages import Rows
 from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, local_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
@@ -165,11 +165,6 @@ class NodeFile:
             ),
             opens=True,
         )
-
-    def times(self, names: Iterable[str]) -> dict[str, int] | None:
-        """Return the versions of these regions."""
-        query, values = self.read_of(*parts_of(version_table.times_of([*names])))
-        return self._run(lambda connection: dict(self._rows(connection, query, values)))
 
     def _read_state(self, connection: apsw.Connection) -> FileState:
         """Return the state of the file, by one query."""
@@ -467,9 +462,6 @@ class ReplicaReader(NodeFile):
 
     # A read has found damage. The follower takes it from here.
     is_damaged = False
-
-    def times(self, names: Iterable[str]) -> None:
-        """Return None: a replica has no versions."""
 
     def resume(self) -> None:
         """Let the next read open the file, although an earlier one could not."""

@@ -125,7 +125,7 @@ def read_file(
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
     local = session.database.replica.freshness
     # The commit has to be able to run it again.
-    if plan.is_volatile or (plan.calls.all and not options.freeze) or ANYTHING in rw_sets.read_set:
+    if plan.is_volatile or ANYTHING in rw_sets.read_set:
         return None
     if local is None or local.file is None or not (planned := local_query(session, local, query)):
         return None

@@ -81,7 +81,7 @@ def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
 
 def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow[Result | None]:
     """Do the same for the result of a query about the server."""
-    if not options.allows_local or text.lower() not in SERVER_QUERIES:
+    if not options.allows_replica or text.lower() not in SERVER_QUERIES:
         return None
     stored = yield from _stored_if_cut_off(session, options.level)
     return None if stored is None else stored.result_of(text)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
+from collections.abc import Awaitable, Callable, Generator, Iterable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from logging import INFO
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
@@ -30,7 +30,6 @@ from pyrqlite._logging import calls, left_records, logger
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite._watch import WatchedQuery
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor
@@ -154,7 +153,7 @@ class AsyncConnection(BaseConnection[R]):
     def _read_at_once(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
-        """Return the rows of a query from the local file; None if it needs `run`."""
+        """Return the rows of a query from the replica; None if it needs `run`."""
         session = self._session
         replica: Replica | None = None if session is None else session.database.replica
         if session is None or replica is None or type(operation) is not str or listeners:
@@ -185,30 +184,6 @@ class AsyncConnection(BaseConnection[R]):
         The errors are those of `AsyncCursor.executescript`.
         """
         return await AsyncCursor(self).executescript(sql_script)
-
-    async def watch(
-        self, operation: str, parameters: Parameters | None = None
-    ) -> AsyncGenerator[list[R], None]:
-        """Yield the rows of a query now, and again whenever they have changed: see `Connection.watch`.
-
-        Raises ProgrammingError if the statement is not a query, and the errors of `execute`.
-        """
-        loop, changed = asyncio.get_running_loop(), asyncio.Event()
-
-        def notify() -> None:
-            with suppress(RuntimeError):  # the loop was closed
-                loop.call_soon_threadsafe(changed.set)
-
-        watch = WatchedQuery(self.session, self.defaults, notify)
-        try:
-            while True:
-                changed.clear()
-                outcome = await self._run_in_loop(self.session, watch.read(operation, parameters))
-                if outcome is not None:
-                    yield self._rows_of(outcome)
-                await changed.wait()
-        finally:
-            watch.end()
 
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True

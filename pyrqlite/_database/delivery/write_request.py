@@ -138,12 +138,9 @@ class WriteRequest:
         return send_statements(session, endpoint, sent, self.timeout, _WRITE, share)
 
     def _may_join(self) -> bool:
-        # The server's rewriter knows no chains. A server in this process lets writes share a commit by itself.
-        endpoint = self.endpoint
+        # A server in this process lets writes share a commit by itself.
         return self.form.joins and not (
-            endpoint.is_rewritten
-            or RECURSIVE_TRIGGERS in endpoint.pragmas
-            or self.session.options.is_embedded
+            RECURSIVE_TRIGGERS in self.endpoint.pragmas or self.session.options.is_embedded
         )
 
     def results_in(self, answer: Answer) -> list[Result]:

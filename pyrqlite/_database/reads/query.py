@@ -92,7 +92,7 @@ def _read_recent(
     """Read from the local file or from a node, if that has the writes that the read must see."""
     replica: Replica | None = session.database.replica
     if replica is not None:
-        if options.allows_local and snapshot is None:
+        if options.allows_replica and snapshot is None:
             found = yield from replica.read(session, query, options)
             if found is not None:
                 return found

@@ -201,7 +201,7 @@ def acquire(
     """
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
-        if open_replica and database.replica is None and (options.replica or options.local):
+        if open_replica and database.replica is None and options.replica:
             database.use_replica(open_replica(options, database.capabilities))
         database.cluster.credentials.load()
         if not for_loop or options.is_embedded:

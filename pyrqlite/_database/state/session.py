@@ -68,7 +68,6 @@ class StatementOptions(TypedDict, total=False):
     freshness_strict: bool
     at_least: int | None
     timeout: float | None
-    freeze: bool
     queue: bool
     wait: bool
 
@@ -84,14 +83,13 @@ class CallOptions:
     timeout: float | None = None
     queue: bool = False
     wait: bool = False
-    freeze: bool = True
     # If not 0, the result is a stream, with at most so many rows in a batch.
     batch_rows: int = 0
     pragmas: Pragmas = NO_PRAGMAS
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
-    # Whether the file of a local node may answer.
-    allows_local: bool = field(default=False, init=False)
+    # Whether the replica may answer.
+    allows_replica: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         check_timeout("timeout", self.timeout)
@@ -102,8 +100,8 @@ class CallOptions:
         kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
         object.__setattr__(self, "read_kind", kind)
         object.__setattr__(self, "read_endpoint", self._read_endpoint())
-        allows_local = (self.level or "none").lower() == "none" and self.freshness is None
-        object.__setattr__(self, "allows_local", allows_local and not self.batch_rows)
+        allows_replica = (self.level or "none").lower() == "none" and self.freshness is None
+        object.__setattr__(self, "allows_replica", allows_replica and not self.batch_rows)
 
     def with_pragma(self, pragma: str) -> CallOptions:
         """Return these options with one more PRAGMA for the request."""
@@ -157,7 +155,6 @@ def call_options(options: Options) -> CallOptions:
         options.freshness_strict,
         options.at_least,
         options.timeout,
-        freeze=options.freeze,
     )
 
 

@@ -330,12 +330,6 @@ def name_database(number: int) -> Item:
     return item(f"INSERT OR IGNORE INTO {VERSIONS} VALUES ('{DATABASE}', ?)", [number])
 
 
-def times_of(names: Sequence[str]) -> Item:
-    """Return the query for these regions with their versions; 0 for those that were never written."""
-    text = f"SELECT value, coalesce((SELECT n FROM {VERSIONS} WHERE name = value), 0) FROM temp.json_each(?)"
-    return [text, _json_array(names)]
-
-
 def is_latest(now: int) -> Item:
     """Return the statement that affects one row if the clock shows exactly `now`, and changes nothing."""
     return item(f"UPDATE {VERSIONS} SET n = n WHERE name = '{_CLOCK_NAME}' AND n = ?", [now])

@@ -279,7 +279,7 @@ def send_with_versions(
 
     Raises NewerError, with nothing applied, if `schema` is not the current one.
     """
-    if options.pragmas or options.queue or not options.freeze:
+    if options.pragmas or options.queue:
         endpoint = _with_options(endpoint, options)
     time, timeout = session.database.schema_cache.time_of(schema), options.timeout
     if options.queue:
@@ -309,19 +309,16 @@ def send_with_versions(
 
 
 def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
-    if FOREIGN_KEYS_OFF in options.pragmas and (options.queue or not options.freeze):
+    if FOREIGN_KEYS_OFF in options.pragmas and options.queue:
         raise NotSupportedError(
-            "foreign keys cannot be off for a write with `queue` or without `freeze`: "
-            "execute PRAGMA foreign_keys = ON"
+            "foreign keys cannot be off for a write with `queue`: execute PRAGMA foreign_keys = ON"
         )
-    if RECURSIVE_TRIGGERS in options.pragmas and (options.queue or not options.freeze):
+    if RECURSIVE_TRIGGERS in options.pragmas and options.queue:
         raise NotSupportedError(
-            "triggers cannot be recursive for a write with `queue` or without `freeze`: "
-            "execute PRAGMA recursive_triggers = OFF"
+            "triggers cannot be recursive for a write with `queue`: execute PRAGMA recursive_triggers = OFF"
         )
     return endpoint._replace(
         pragmas=options.pragmas,
-        is_rewritten=not options.freeze,
         is_queued=bool(options.queue),
         waits=bool(options.queue and options.wait),
     )

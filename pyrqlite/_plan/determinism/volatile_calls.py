@@ -90,8 +90,8 @@ def refusal(unknown: tree.Unknown) -> DatabaseError:
     error = InvalidStatementError if is_mistyped else NotSupportedError
     return error(
         f"{unknown.reason} (not sent: the statement may read a clock, a random source or the state of the "
-        "connection, and the driver cannot put constants into it; if it is valid, bind such values and pass "
-        "freeze=False)"
+        "connection, and the driver cannot put constants into it; if it is valid, compute such values in "
+        "the program and bind them)"
     )
 
 

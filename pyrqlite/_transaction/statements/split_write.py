@@ -106,7 +106,7 @@ def try_split(
 
     try:
         if split.is_random:
-            is_wanted = options.freeze and bool(rows)
+            is_wanted = bool(rows)
         else:
             is_wanted = yield from _saves_dry_runs(session, transaction, split, rows, options)
         if is_wanted:

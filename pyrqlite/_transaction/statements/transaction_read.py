@@ -149,7 +149,7 @@ class _Read:
             )
         if not self._log.has_changed(read_set):
             replica, outcome = self._log.replica_reads, None
-            if replica is not None and options.allows_local and transaction.accepts_file():
+            if replica is not None and options.allows_replica and transaction.accepts_file():
                 outcome = yield from self._ask_replica(replica, options)
             outcome = outcome or (yield from self._ask_server(options))
             if outcome is not None:
@@ -341,9 +341,7 @@ class _Read:
         )
         step.size = size_of(snapshot.answered[-1][1].values if snapshot.answered else outcome.rows)
         step.is_repeatable = not (
-            completed.is_volatile
-            or (not options.freeze and plan.calls.all)
-            or (follows_writes and log.shows_volatile(rw_sets))
+            completed.is_volatile or (follows_writes and log.shows_volatile(rw_sets))
         )
         keys = results[self._keys].values if results and self._keys is not None else ()
         log.add_read(step, keys, is_partial=not (log.is_serializable or self._is_whole()))
@@ -368,7 +366,7 @@ def _before_stored(
 ) -> tuple[CallOptions, VersionProbe | None]:
     """Prepare a query without the writes of the transaction. Return its options, and the probe in its snapshot."""
     if session.has_conflicted:
-        is_local = options.allows_local and session.database.replica is not None
+        is_local = options.allows_replica and session.database.replica is not None
         if is_local or options.read_kind is not _AT_LEADER:
             # A follower may be late, and cause the same conflict again. After one Raft entry the leader is not.
             level = "weak" if transaction.log.has_used_data else "strong"

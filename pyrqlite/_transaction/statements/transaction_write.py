@@ -140,9 +140,8 @@ def _new_write(
     write.is_dml, write.schema = plan.statement.is_dml, plan.schema
     write.changed, write.own_key = plan.changed_columns, keyed.column
     write.key_changes = plan.key_changes.bind(keyed.rows, keyed.keys)
-    write.is_volatile = completed.is_volatile or not options.freeze
-    if options.freeze:
-        write.steady_table = original.steady_table
+    write.is_volatile = completed.is_volatile
+    write.steady_table = original.steady_table
     if not write.is_dml and plan.statement.kind is StatementKind.DEFINITION:
         write.definition, write.has_missed_rows = plan.statement, bool(log.deferred)
     if session.is_migrating and is_deferrable(session, original):

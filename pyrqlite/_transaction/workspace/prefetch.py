@@ -227,7 +227,7 @@ class FetchedPredicates:
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
-        if log.replica_reads is not None and options is not None and options.allows_local:
+        if log.replica_reads is not None and options is not None and options.allows_replica:
             answer = yield from log.replica_reads.fetch(session, log, fetches, options)
         if answer is not None:
             time, found = answer[0], (yield from unpack_predicates(groups, answer[1]))
