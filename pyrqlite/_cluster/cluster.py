@@ -7,12 +7,13 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from pyrqlite._cluster.address_health import AddressHealth
 from pyrqlite._cluster.credentials import Credentials
-from pyrqlite._cluster.discovery import Probe, SingleFlight
 from pyrqlite._cluster.dns_pinning import Names, Pins
+from pyrqlite._cluster.leader_probe import Probe
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
-from pyrqlite._cluster.watchdog import AddressHealth
+from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._fork_safety import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.dns import has_name
@@ -65,7 +66,7 @@ class Cluster:
         self.connect_timeout = options.connect_timeout
         # None if the user has named no host that can move. A session of the user opens its sockets itself.
         is_followed = options.session is None and any(map(has_name, self.nodes.seeds))
-        self.names = Names(self) if is_followed else None
+        self.names = Names(self.nodes, self.connect_timeout, self.move) if is_followed else None
         self._on_move = on_move
         with_lock(self)
 
@@ -85,7 +86,7 @@ class Cluster:
             self.health.clear()
             self.update_soon()
             self._on_move()
-            self.names = Names(self, pins)
+            self.names = Names(self.nodes, self.connect_timeout, self.move, pins)
 
     @cached_property
     def retry(self) -> tenacity.Retrying:

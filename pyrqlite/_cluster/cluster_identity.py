@@ -11,13 +11,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from pyrqlite._cluster.discovery import (
-    LEADER_READ,
-    SECONDS,
-    STATUS,
-    NodeStatus,
-    Probe,
-)
+from pyrqlite._cluster.leader_probe import LEADER_READ, SECONDS, STATUS, NodeStatus, Probe
 from pyrqlite._transport.sans_io import Address, Flow, Request, Response, Send, SendAll, SendResult
 from pyrqlite.node import Node, node_from_url
 

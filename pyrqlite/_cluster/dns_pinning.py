@@ -10,13 +10,15 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from pyrqlite._cluster.cluster_identity import Evidence, Identity, Target, Verdict, ask
-from pyrqlite._cluster.discovery import MOST_ASKED, SingleFlight
+from pyrqlite._cluster.leader_probe import MOST_ASKED
+from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._logging import logger
 from pyrqlite._transport.dns import Lookup, has_name, look_up
@@ -34,9 +36,6 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import OperationalError, SerializationError
 from pyrqlite.node import Node
-
-if TYPE_CHECKING:
-    from pyrqlite._cluster.cluster import Cluster
 
 T = TypeVar("T")
 Pins = dict[Node, tuple[Address, ...]]
@@ -65,9 +64,17 @@ class Names:
 
     _lock: Any
 
-    def __init__(self, cluster: Cluster, pins: Pins | None = None) -> None:
-        self._cluster = cluster
-        self._nodes = cluster.nodes
+    def __init__(
+        self,
+        nodes: NodePool,
+        connect_timeout: float | None,
+        move: Callable[[Names, Pins], None],
+        pins: Pins | None = None,
+    ) -> None:
+        self._nodes = nodes
+        self._connect_timeout = connect_timeout
+        # Called with this object and the new addresses, when the user's names lead to another cluster.
+        self._move = move
         self.has_moved = False
         self._pins: Pins = pins or {}
         # Until a node has answered, any address is as good as another.
@@ -99,7 +106,7 @@ class Names:
             return
         seconds = min(
             _IDLE_WAIT_SECONDS if is_idle else _WAIT_SECONDS,
-            self._cluster.connect_timeout or math.inf,
+            self._connect_timeout or math.inf,
             (deadline or math.inf) / 4,
         )
         check = self._check.run(lambda: self._compare(seconds))
@@ -138,7 +145,7 @@ class Names:
             step = Send(node, step.request._replace())  # other flows may send the same request
         else:
             step.watch = lambda: self.pinned(watch())
-        seconds = self._cluster.connect_timeout or math.inf
+        seconds = self._connect_timeout or math.inf
         failed: NotSent | None = None
         tried = self._pins.get(node)
         if tried or not has_name(node):
@@ -173,7 +180,7 @@ class Names:
         missing = [node for node in nodes if has_name(node) and node not in self._pins]
         if missing or time.monotonic() >= self._due_at:
             is_needed = len(missing) == len(nodes)
-            seconds = (self._cluster.connect_timeout or math.inf) if is_needed else _WAIT_SECONDS
+            seconds = (self._connect_timeout or math.inf) if is_needed else _WAIT_SECONDS
             yield from self._find(missing, seconds)
         if self.has_moved:
             return []
@@ -314,4 +321,4 @@ class Names:
             logger.warning(
                 "%s leads to another cluster now: the driver follows it", ", ".join(map(str, left))
             )
-            self._cluster.move(self, left)
+            self._move(self, left)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import time
 from logging import DEBUG
-from typing import TYPE_CHECKING
 
-from pyrqlite._cluster.discovery import Probe, find_leader, identify, update_nodes
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.discovery import find_leader, identify, update_nodes
+from pyrqlite._cluster.leader_probe import Probe
+from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_decision import (
     Action,
     FailedAttempt,
@@ -43,10 +45,6 @@ from pyrqlite.errors import (
     UnreachableError,
 )
 from pyrqlite.node import Node
-
-if TYPE_CHECKING:
-    from pyrqlite._cluster.cluster import Cluster
-    from pyrqlite._cluster.node_pool import NodePool
 
 _MOST_REDIRECTS = 10
 _SHORT = 500

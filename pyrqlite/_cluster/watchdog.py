@@ -13,17 +13,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
 
-from pyrqlite._cluster.discovery import (
-    LEADER_READ,
-    SECONDS,
-    Probe,
-    SingleFlight,
-    list_nodes,
-    probe_leader,
-)
+from pyrqlite._cluster.address_health import GRACE_SECONDS, Heartbeats, leader_name
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.discovery import list_nodes, probe_leader
+from pyrqlite._cluster.leader_probe import LEADER_READ, SECONDS, Probe
 from pyrqlite._transport.sans_io import (
     Flow,
     Request,
@@ -33,15 +27,10 @@ from pyrqlite._transport.sans_io import (
     SendAll,
     SendResult,
 )
-from pyrqlite.node import Node, node_from_url
-
-if TYPE_CHECKING:
-    from pyrqlite._cluster.cluster import Cluster
+from pyrqlite.node import Node
 
 # A heartbeat without an answer for so long is lost. TCP repeats a lost SYN after one second.
 _LOST_SECONDS = 2.5
-# How long an address may be silent, and how long a write gets even if it is probably lost.
-_GRACE_SECONDS = 4.0
 # How long a write gets at an address that loses heartbeats.
 _LOSSY_SECONDS = 2.0
 # How long a load balancer may go on sending requests to a node that is gone.
@@ -54,62 +43,12 @@ _HEARTBEAT = Request(
     "/readyz",
     None,
     RequestKind.ADMIN,
-    _GRACE_SECONDS,
+    GRACE_SECONDS,
     {"noleader": True},
     has_own_socket=True,
 )
 _REDIRECTED_READ = LEADER_READ._replace(has_own_socket=True)
 _FORWARDED_READ = _REDIRECTED_READ._replace(wants_redirect=False)
-
-
-class _Heartbeats(NamedTuple):
-    """One round of heartbeats. If the address refuses new connections, it is neither alive nor silent."""
-
-    began: float
-    ended: float
-    is_alive: bool
-    is_silent: bool
-
-
-class AddressHealth:
-    """What is known about one address, which may be a load balancer's. All requests to it share this."""
-
-    def __init__(self) -> None:
-        # When each leader last served a request, by the names of `_leader_name`.
-        self.leaders: dict[str, float] = {}
-        self.served_at = 0.0
-        # The names of the leader in the last check.
-        self.names: set[str] = set()
-        # When it last answered some heartbeats and lost others.
-        self.lossy_at = -float("inf")
-        self.heartbeats: SingleFlight[_Heartbeats] = SingleFlight(_GRACE_SECONDS, kept=SECONDS / 2)
-        self.leader_check: SingleFlight[list[Response]] = SingleFlight(
-            _GRACE_SECONDS, kept=SECONDS / 2
-        )
-
-    def record_leader(self, response: Response) -> None:
-        """Remember which leader has served a request, or is named by its redirect."""
-        if name := _leader_name(response):
-            self.leaders[name] = self.served_at = time.monotonic()
-
-    def record_check(self, names: set[str]) -> None:
-        """Remember the names of the present leader. If a check meets only one of its two, the other still holds."""
-        if not names <= self.names:
-            self.names = names
-        if names:
-            self.leaders.update(dict.fromkeys(self.names, time.monotonic()))
-
-    def leaders_since(self, since: float) -> set[str]:
-        """Return the names of the leaders that were seen since then."""
-        return {name for name, seen_at in dict(self.leaders).items() if seen_at >= since}
-
-
-def _leader_name(response: Response) -> str | None:
-    """Return the leader's Raft address if the request was forwarded, else its HTTP address."""
-    if response.status == 301:
-        with suppress(ValueError):
-            return node_from_url(response.headers.get("location", "") or "").netloc
-    return response.headers.get("x-rqlite-served-by", "")
 
 
 class Watchdog:
@@ -147,7 +86,7 @@ class Watchdog:
         beats = yield from self.health.heartbeats.run(lambda: self._send_heartbeats(seconds))
         if beats is None:
             return True
-        if self._record_silence(beats) >= _GRACE_SECONDS and self._silent_rounds > 1:
+        if self._record_silence(beats) >= GRACE_SECONDS and self._silent_rounds > 1:
             self.is_address_down = True
             return False
         if self._is_lossy():
@@ -158,7 +97,7 @@ class Watchdog:
             return not (yield from self._is_leader_gone())
         return True
 
-    def _send_heartbeats(self, seconds: float) -> Flow[_Heartbeats]:
+    def _send_heartbeats(self, seconds: float) -> Flow[Heartbeats]:
         began = time.monotonic()
         results = yield from self._send_all([_HEARTBEAT] * _FAN_OUT, seconds)
         ended = time.monotonic()
@@ -171,14 +110,14 @@ class Watchdog:
         if is_alive and is_proof and len(results) < _FAN_OUT:
             self.health.lossy_at = ended
         is_refused = bool(results) and not statuses
-        return _Heartbeats(began, ended, is_alive, not is_alive and not is_refused)
+        return Heartbeats(began, ended, is_alive, not is_alive and not is_refused)
 
     def _send_all(self, requests: Sequence[Request], seconds: float) -> Flow[list[SendResult]]:
         sends = [Send(self._node, request) for request in requests]
         results: list[SendResult] = yield SendAll(sends, seconds, lambda _: False)
         return results
 
-    def _record_silence(self, beats: _Heartbeats) -> float:
+    def _record_silence(self, beats: Heartbeats) -> float:
         """Count a round of heartbeats, and return for how many seconds the address has answered none."""
         if not beats.is_silent:
             self._silent_rounds = 0
@@ -191,13 +130,13 @@ class Watchdog:
 
     def _is_lossy(self) -> bool:
         """Return whether the address has lost heartbeats since about the time of the request."""
-        return self.health.lossy_at > self.sent_at - _GRACE_SECONDS
+        return self.health.lossy_at > self.sent_at - GRACE_SECONDS
 
-    def _may_give_up(self, grace: float = _GRACE_SECONDS) -> bool:
+    def _may_give_up(self, grace: float = GRACE_SECONDS) -> bool:
         """Return whether a suspicion is enough. A read is only sent again; a write's outcome is lost."""
         return self._kind.repeatable or time.monotonic() - self.sent_at >= grace
 
-    def _is_replaced(self, others: Sequence[Node], beats: _Heartbeats) -> Flow[bool]:
+    def _is_replaced(self, others: Sequence[Node], beats: Heartbeats) -> Flow[bool]:
         """Return whether the other nodes go on without this one."""
         cluster = self._cluster
         if beats.is_alive and (not self._kind.led or (yield from self._still_leads())):
@@ -247,5 +186,5 @@ class Watchdog:
             for each in outcomes
             if isinstance(each, Response) and each.status not in (401, 403)
         ]
-        self.health.record_check({name for each in responses if (name := _leader_name(each))})
+        self.health.record_check({name for each in responses if (name := leader_name(each))})
         return responses

@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import NamedTuple
 
 from pyrqlite import INTERNAL_PREFIX
-from pyrqlite._cluster.discovery import LEADER_READ
+from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from tests.support.plain_http import send_once
 

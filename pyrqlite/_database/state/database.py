@@ -10,8 +10,8 @@ from functools import lru_cache
 from typing import Any
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.discovery import SingleFlight
 from pyrqlite._cluster.reference_counting import Shared
+from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._database.state.key_ranges import KeyRanges
 from pyrqlite._database.state.lock_queue import LocalQueue
 from pyrqlite._database.state.read_your_writes import OwnWrites

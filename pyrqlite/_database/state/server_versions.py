@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from time import monotonic
 
-from pyrqlite._cluster.discovery import MOST_ASKED, NODES, SECONDS, nodes_in
+from pyrqlite._cluster.discovery import NODES, nodes_in
+from pyrqlite._cluster.leader_probe import MOST_ASKED, SECONDS
 from pyrqlite._database.state.database import Database
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult
 from pyrqlite.node import Node

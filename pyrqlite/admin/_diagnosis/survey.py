@@ -12,7 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from pyrqlite._cluster.discovery import LEADER_READ, MOST_KNOWN
+from pyrqlite._cluster.discovery import MOST_KNOWN
+from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, document, listed_nodes
 from pyrqlite._protocol.endpoints import QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.error_mapping import http_error

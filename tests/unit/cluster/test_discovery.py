@@ -5,14 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.discovery import (
-    MOST_ASKED,
-    MOST_KNOWN,
-    SingleFlight,
-    find_leader,
-    update_nodes,
-)
+from pyrqlite._cluster.discovery import MOST_KNOWN, find_leader, update_nodes
+from pyrqlite._cluster.leader_probe import MOST_ASKED
 from pyrqlite._cluster.retry_policies import with_deadline
+from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._transport.sans_io import Flow, RequestKind, Response, SendAll, SendResult, Sleep
 from tests.unit.cluster.world import Told, World, listed, made, play, search
 from tests.unit.nodes import Nodes

@@ -9,9 +9,7 @@ import pytest
 
 from pyrqlite import OutcomeUnknownError
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.discovery import (
-    update_nodes,
-)
+from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._cluster.failover import _Failover, send_request
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._transport.sans_io import (
@@ -310,7 +308,7 @@ class TestNoResponse:
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         clock = itertools.count(100.0, 0.1)
-        monkeypatch.setattr("pyrqlite._cluster.discovery.time.monotonic", lambda: next(clock))
+        monkeypatch.setattr("time.monotonic", lambda: next(clock))
         world = World({"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)})
         with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
             self.ask(world, WRITE, silent(60))

@@ -8,10 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.discovery import (
-    Probe,
-    find_leader,
-)
+from pyrqlite._cluster.discovery import find_leader
+from pyrqlite._cluster.leader_probe import Probe
 from pyrqlite._transport.sans_io import (
     Flow,
     NotSent,
