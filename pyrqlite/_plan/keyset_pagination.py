@@ -140,35 +140,59 @@ class _Source(NamedTuple):
 
 def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) -> Pages | None:
     """Return the pages of a query; None if no key allows them."""
-    # With numbers, placeholders can be added and left out.
-    numbers = [
-        Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all
-    ]
-    statement = statement.variant(splice(statement.text, numbers))
+    statement = _with_numbered_placeholders(statement)
     query = statement.tree
     if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
         return None
     if not _is_row_by_row(query, select) or not (sources := _sources(query, select.from_, schema)):
         return None
-    first = sources[0]
-    limit = _integer(query.limit.count, values) if query.limit else ALL
-    offset = _integer(query.limit.offset, values) if query.limit and query.limit.offset else 0
-    key = _key(query, select, first)
+    limit, offset = _limit_and_offset(query, values)
+    key = _key(query, select, sources[0])
     if not key or limit is None or offset is None:
         return None
+    return _pages(
+        Page(statement, values), select, sources, key, _is_descending(query), limit, offset
+    )
+
+
+def _with_numbered_placeholders(statement: Statement) -> Statement:
+    """Write each placeholder as `?N`, so that a page can add some and leave others out."""
+    numbers = [
+        Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all
+    ]
+    return statement.variant(splice(statement.text, numbers))
+
+
+def _limit_and_offset(query: tree.Query, values: Sequence[Value]) -> tuple[int | None, int | None]:
+    """Return the LIMIT and the OFFSET of a query; None for one that is not a plain integer."""
+    if not query.limit:
+        return ALL, 0
+    offset = _integer(query.limit.offset, values) if query.limit.offset else 0
+    return _integer(query.limit.count, values), offset
+
+
+def _pages(
+    whole: Page,
+    select: tree.Select,
+    sources: Sequence[_Source],
+    key: Sequence[Column],
+    is_descending: bool,
+    limit: int,
+    offset: int,
+) -> Pages:
+    """Build the pages of a query for a key of its first table. The key is added to the result if that lacks it."""
+    assert select.from_ is not None
+    statement, first = whole.statement, sources[0]
     names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
     shown = [first.column(entry.value) for entry in _leading_entries(select)]
     added = [] if all(column in shown for column in key) else names
     entries = statement.text[select.columns[0].start : select.from_.stop]
-    tables = [source.table for source in sources]
-    unique = [index.sql for table in tables for index in table.indexes if index.unique]
-    is_descending = any(term.direction == "DESC" for term in query.order)
     later = [
         f"({_without_start(statement, part, first, key[0], is_descending)})"
         for part in tree.conjuncts(select.where)
     ]
     return Pages(
-        Page(statement, values),
+        whole,
         head=f"SELECT {', '.join([*added, entries])}",
         condition=statement.text_of(select.where) if select.where else "1",
         later_condition=" AND ".join(later) or "1",
@@ -178,8 +202,15 @@ def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) ->
         is_descending=is_descending,
         limit=max(limit, ALL),
         offset=offset,
-        definitions=sorted({*(table.sql for table in tables), *unique} - {""}),
+        definitions=_definitions(sources),
     )
+
+
+def _definitions(sources: Sequence[_Source]) -> list[str]:
+    """Return the CREATE statements of these tables and of their unique indexes."""
+    tables = [source.table for source in sources]
+    unique = [index.sql for table in tables for index in table.indexes if index.unique]
+    return sorted({*(table.sql for table in tables), *unique} - {""})
 
 
 def _without_start(
@@ -259,31 +290,62 @@ def _unique_keys(table: Table) -> Iterator[list[Column]]:
 
 
 def _key(query: tree.Query, select: tree.Select, source: _Source) -> list[Column]:
-    """Return the columns that order the rows and tell them apart; none if there are no such columns."""
+    """Return a unique key in whose order the query gives its rows; [] if there is none.
+
+    Each page asks for the rows after the last key of the page before. That skips or
+    repeats rows unless the key is unique and a prefix of the order.
+    """
     table, fixed = source.table, source.fixed
     keys = [[each for each in key if each not in fixed] for key in _unique_keys(table)]
-    directions = {term.direction or "ASC" for term in query.order}
-    if not all(keys) or len(directions) > 1 or any(term.nulls for term in query.order):
+    if not all(keys):  # WHERE fixes a whole key, so one page is enough
         return []
-    order: Sequence[Column | None]
-    if query.order:
-        order = [source.column(_ordered_value(term, select)) for term in query.order]
-    elif table.without_rowid or table.rowid_column or fixed.intersection(table.primary_key[:1]):
-        if any(key.is_descending for key in table.definition.walk(tree.PrimaryKey)):
-            return []  # SQLite gives the rows in the order in which it stores the key
-        order = table.primary_key
-    elif table.indexes and table.rowid_name:  # without an index, VACUUM changes the rowids
+    if not (query.order or _is_read_by_primary_key(source)):
+        return _hidden_rowid(table)
+    order = _row_order(query, select, source)
+    prefixes = (key for key in keys if order[: len(key)] == key)
+    return next((key for key in prefixes if _finds_nulls(key, table, query)), [])
+
+
+def _is_read_by_primary_key(source: _Source) -> bool:
+    table = source.table
+    return bool(
+        table.without_rowid or table.rowid_column or source.fixed & {*table.primary_key[:1]}
+    )
+
+
+def _hidden_rowid(table: Table) -> list[Column]:
+    """Return the rowid as a key; [] for a table without an index, whose rows VACUUM may renumber."""
+    if table.indexes and table.rowid_name:
         return [Column(table.rowid_name, "INTEGER", True, None, 0, 0)]
-    else:
-        return []
-    order = [each for each in order if each not in fixed]
-    for key in keys:
-        # No comparison finds NULL. That does no harm if the first page has all of them.
-        has_nulls_first = len(key) == 1 and "DESC" not in directions
-        has_no_nulls = all(each.not_null or each is table.rowid_column for each in key)
-        if order[: len(key)] == key and (has_nulls_first or has_no_nulls):
-            return key
     return []
+
+
+def _row_order(query: tree.Query, select: tree.Select, source: _Source) -> list[Column | None]:
+    """Return the columns that order the rows; [] if one comparison cannot continue that order."""
+    order: Sequence[Column | None] = []
+    if not query.order:
+        # SQLite gives the rows in the order in which it stores the key.
+        if not any(key.is_descending for key in source.table.definition.walk(tree.PrimaryKey)):
+            order = source.table.primary_key
+    elif _has_one_direction(query):
+        order = [source.column(_ordered_value(term, select)) for term in query.order]
+    return [each for each in order if each not in source.fixed]
+
+
+def _has_one_direction(query: tree.Query) -> bool:
+    directions = {term.direction or "ASC" for term in query.order}
+    return len(directions) == 1 and not any(term.nulls for term in query.order)
+
+
+def _is_descending(query: tree.Query) -> bool:
+    return any(term.direction == "DESC" for term in query.order)
+
+
+def _finds_nulls(key: list[Column], table: Table, query: tree.Query) -> bool:
+    """Return whether the key has no NULL, or all its NULLs come first: `key > ?` never matches one."""
+    if all(each.not_null or each is table.rowid_column for each in key):
+        return True
+    return len(key) == 1 and not _is_descending(query)
 
 
 def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression | None:

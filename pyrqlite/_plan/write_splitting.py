@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pyrqlite._fork_safety import cached_property
-from pyrqlite._plan.binding.cascades import changes_of, may_replace, side_effects
+from pyrqlite._plan.binding.cascades import Change, changes_of, may_replace, side_effects
 from pyrqlite._plan.binding.column_values import CONSTANT_ROWS, has_subquery, names_in
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.binding.used_tables import relations_in, views_in
@@ -499,31 +499,52 @@ def _sees_own_changes(
     triggers = (each for change in (own, *others) for each in schema.triggers_on(change.table))
     if values and any(isinstance(each.definition, tree.Unknown) for each in triggers):
         return True
-    queries: list[tree.Node] = [each for each in values if has_subquery(each)]
-    if update.with_ and any(relations_in(each) & _common(update) for each in queries):
-        queries.append(update.with_)
     if views:
         schema = replace(
             schema, views={**schema.views, **{fold(each.name): each for each in views}}
         )
-    queries += [view.definition for view in views_in(queries, schema)]
+    queries = _subqueries_of(values, update, schema)
+    return _queries_see_changes(queries, own, others, schema) or _row_may_have_changed(
+        values, table, own, others, schema
+    )
+
+
+def _subqueries_of(
+    values: Sequence[tree.Node], update: tree.Update, schema: Schema
+) -> list[tree.Node]:
+    """Return the values of SET that have a subquery, with the WITH clause and the views that they use."""
+    queries: list[tree.Node] = [each for each in values if has_subquery(each)]
+    if update.with_ and any(relations_in(each) & _common(update) for each in queries):
+        queries.append(update.with_)
+    return queries + [view.definition for view in views_in(queries, schema)]
+
+
+def _queries_see_changes(
+    queries: Sequence[tree.Node], own: Change, others: Sequence[Change], schema: Schema
+) -> bool:
+    """Return whether a subquery may read a column that the UPDATE (`own`) or its side effects change."""
     read = set[str]().union(*map(relations_in, queries))
     # A virtual table may show the rows of any other.
     if any(each and each.kind == "virtual" for each in map(schema.table, read)):
         read |= {own.table}
-    for change in (own, *others):
-        if change.table in read and _may_read(queries, schema.table(change.table), change.columns):
-            return True
-    # A later row may have been changed, or another one may have taken its place.
-    key = {*ROWID_NAMES, *(fold(each.name) for each in table.primary_key)}
+    return any(
+        change.table in read and _may_read(queries, schema.table(change.table), change.columns)
+        for change in (own, *others)
+    )
+
+
+def _row_may_have_changed(
+    values: Sequence[tree.Node], table: Table, own: Change, others: Sequence[Change], schema: Schema
+) -> bool:
+    """Return whether SET reads a row that may have been changed or replaced before the UPDATE reaches it."""
     of_row = [each for each in values if each.has(tree.Reference)]
-    return bool(of_row) and (
-        (may_replace(schema, own) and own.may_set(key))
-        or any(
-            change.may_set(key) or _may_read(of_row, table, change.columns)
-            for change in others
-            if change.table == own.table and change.event != "DELETE"
-        )
+    if not of_row:
+        return False
+    key = {*ROWID_NAMES, *(fold(each.name) for each in table.primary_key)}
+    return (may_replace(schema, own) and own.may_set(key)) or any(
+        change.may_set(key) or _may_read(of_row, table, change.columns)
+        for change in others
+        if change.table == own.table and change.event != "DELETE"
     )
 
 

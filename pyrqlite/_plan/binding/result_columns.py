@@ -211,17 +211,10 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
     query = statement.tree
     if not isinstance(query, tree.Query) or (select := query.select) is None:
         return None
-    # The form has one column, without the aliases. So no clause may refer to the select list.
-    if select.is_distinct or select.group or select.having or select.windows or query.order:
-        return None
     if select.from_ is None or select.where is None:
         return None
-    aliases = {entry.alias.folded for entry in _select_list(query) if entry.alias}
-    if aliases and any(
-        reference.table is None and reference.name.folded in aliases
-        for reference in select.where.walk(tree.Reference)
-    ):
-        return None
+    if _may_refer_to_select_list(query, select, select.where):
+        return None  # the form has a single column, and no aliases
     values = [each.packing.format(quote_name(each.column)) for each in outputs if each.column]
     if len(values) < len(outputs) or len(values) >= MAX_ARGUMENTS:
         return None
@@ -234,6 +227,19 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
         return ByKey(version + rows, start, "", many)
     # LIMIT must not count the version.
     return ByKey(f"{version}SELECT * FROM ({rows}", start, ")", many)
+
+
+def _may_refer_to_select_list(
+    query: tree.Query, select: tree.Select, where: tree.Expression
+) -> bool:
+    """Return whether another clause of a SELECT may depend on its result columns or their aliases."""
+    if select.is_distinct or select.group or select.having or select.windows or query.order:
+        return True
+    aliases = {entry.alias.folded for entry in _select_list(query) if entry.alias}
+    return bool(aliases) and any(
+        reference.table is None and reference.name.folded in aliases
+        for reference in where.walk(tree.Reference)
+    )
 
 
 def _is_quick(query: tree.Query, schema: Schema) -> bool:

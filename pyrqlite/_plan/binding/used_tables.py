@@ -102,6 +102,23 @@ class UsedTablesFinder:
         found = self._reach(actions)
         writes = [each for each in actions if each.is_write]
         written = {each.table for each in writes}
+        # SQLite reports an UPDATE once for each column.
+        updated = sorted(each.column for each in writes if each.verb == "UPDATE")
+        return UsedTables(
+            self._tables_read(statement, actions, found),
+            frozenset(written),
+            tuple(updated),
+            is_direct=len(written) <= 1 and _is_direct(actions, writes),
+            rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
+            deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
+            vacated=self._vacated(statement.tree, found.triggers, writes),
+            reach=found if self._has_recursion else self._without_recursion(statement, found),
+        )
+
+    def _tables_read(
+        self, statement: Statement, actions: Sequence[_Action], found: Reach
+    ) -> frozenset[str]:
+        """Return the tables that SQLite has reported as read, and those that it may read without a report."""
         read = {each.table for each in actions if each.verb == "READ"}
         nodes = [statement.tree, *found.definitions]
         if any(map(hides_reads, nodes)):
@@ -109,20 +126,7 @@ class UsedTablesFinder:
         read |= {source for name in read for source in self._sources(name)}
         if isinstance(statement.tree, tree.Query):
             read |= {writer for name in read for writer in self._tracked_writers(name)}
-        # SQLite reports an UPDATE once for each column.
-        updated = sorted(each.column for each in writes if each.verb == "UPDATE")
-        write_count = sum(each.verb != "UPDATE" for each in writes) + bool(updated)
-        is_indirect = any(each.is_indirect for each in actions)
-        return UsedTables(
-            frozenset(name for name in read if name in self._tables or is_catalog(name)),
-            frozenset(written),
-            tuple(updated),
-            is_direct=len(written) <= 1 and write_count <= 1 and not is_indirect,
-            rekeyed=frozenset(each.table for each in writes if self._rekeys(each)),
-            deleted=frozenset(each.table for each in writes if each.verb == "DELETE"),
-            vacated=self._vacated(statement.tree, found.triggers, writes),
-            reach=found if self._has_recursion else self._without_recursion(statement, found),
-        )
+        return frozenset(name for name in read if name in self._tables or is_catalog(name))
 
     def _reach(self, actions: Sequence[_Action]) -> Reach:
         inside = dict.fromkeys(fold(each.inside) for each in actions if each.inside is not None)
@@ -246,6 +250,13 @@ class UsedTablesFinder:
             for table in self._tracked
             if any(name in trigger.writes for trigger in self._triggers.get(table, ()))
         ]
+
+
+def _is_direct(actions: Sequence[_Action], writes: Sequence[_Action]) -> bool:
+    """Return whether a statement does all its actions itself, and writes once at most."""
+    updates = sum(each.verb == "UPDATE" for each in writes)  # one for each column
+    write_count = len(writes) - updates + bool(updates)
+    return write_count <= 1 and not any(each.is_indirect for each in actions)
 
 
 def hides_reads(node: tree.Node) -> bool:

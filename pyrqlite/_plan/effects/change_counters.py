@@ -15,7 +15,7 @@ from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Schema, written_table
+from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 
 # It stands for "no row was inserted". An arbitrary number: programs do use the smallest and the largest one.
@@ -55,24 +55,30 @@ def plan_counts(statement: Statement, schema: Schema | None) -> Counts:
     name, table = node.target.name.folded, written_table(statement, schema)
     if schema is not None and name in schema.views:
         return Counts(is_view=True)
-    events = _events(node)
-    may_replace = resolution(statement) == "REPLACE" or (
-        table is not None and table.resolves_conflicts
-    )
-    if may_replace and schema is not None and schema.has_recursion:
-        events.append("DELETE")
     has_side_effects = (
         schema is None
         or table is None
-        or table.kind == "virtual"
-        or any(each.writes and any(map(each.fires_on, events)) for each in table.triggers)
-        or ((may_replace or events != ["INSERT"]) and _has_actions(name, schema))
+        or _has_side_effects(node, table, schema, resolution(statement))
     )
     if not isinstance(node, tree.Insert):
         return Counts(has_side_effects=has_side_effects)
     may_insert = table is None or not table.without_rowid
     is_ambiguous = may_insert and (node.has_update or table is None)
     return Counts(may_insert, is_ambiguous, _is_one_row(node), has_side_effects)
+
+
+def _has_side_effects(write: tree.Write, table: Table, schema: Schema, on_conflict: str) -> bool:
+    """Return whether a virtual table, a trigger or a foreign key may change further rows for a write."""
+    events = _events(write)
+    may_replace = on_conflict == "REPLACE" or table.resolves_conflicts
+    if may_replace and schema.has_recursion:
+        events.append("DELETE")
+    may_remove_parent = may_replace or events != ["INSERT"]
+    return (
+        table.kind == "virtual"
+        or any(each.writes and any(map(each.fires_on, events)) for each in table.triggers)
+        or (may_remove_parent and _has_actions(write.target.name.folded, schema))
+    )
 
 
 def _events(write: tree.Write) -> list[str]:

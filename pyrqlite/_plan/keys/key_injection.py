@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import NamedTuple
@@ -86,60 +86,95 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None or table.rowid_column is None:
         return None
-    key = table.rowid_column.name
     columns = inserted_columns(insert, table)
     if not has_plain_rows(insert, table, columns):
         return None
     if (insert.upserts or table.triggers) and _may_take_other_keys(statement, table, schema):
         return None
+    return _with_key_placeholders(statement, insert, table, table.rowid_column.name)
 
+
+def _with_key_placeholders(
+    statement: Statement, insert: tree.Insert, table: Table, key: str
+) -> UnkeyedInsert | None:
+    """Rewrite an INSERT so that each row has a placeholder for the column `key`; None if that is not possible."""
     given = statement.placeholders.count
-    edits = []
-    if not insert.rows:
-        place, source = 0, insert.source
-        keys = [_Slot(given + 1, source.start, source.stop, f"({quote_name(key)}) VALUES (", ")")]
-    elif insert.columns is None or fold(key) in columns:
-        place = columns.index(fold(key))
-        keys = _slots_in([row.items[place] for row in insert.rows], given)
-    else:
-        place, end = len(columns), insert.columns.names[-1].stop
-        edits.append(Edit(end, end, f", {quote_name(key)}"))
-        ends = (row.items[-1].stop for row in insert.rows)
-        keys = [_Slot(number, end, end, ", ") for number, end in enumerate(ends, given + 1)]
+    place, keys, edits = _key_slots(insert, table, key, given)
     if not keys or given + len(keys) > _MOST_PLACEHOLDERS:
         return None
-
-    others = {_Slot(each.number, each.start, each.stop) for each in statement.placeholders.all} - {
-        *keys
-    }
+    existing = {_Slot(each.number, each.start, each.stop) for each in statement.placeholders.all}
+    others = existing - {*keys}
     order = [slot.number for slot in sorted([*keys, *others], key=attrgetter("start"))]
     uses = Counter(order)
     if any(uses[slot.number] > 1 for slot in keys):
         return None  # another column would get the key in place of NULL
     # SQLite compares each number with all earlier ones. In a statement of many rows that takes long.
     is_numbered = len(keys) == 1 or len(uses) < len(order)
-    placeholder = ("?{}" if is_numbered else "?").format
-    resolves_conflicts = bool(insert.resolution or insert.upserts or table.resolves_conflicts)
-    may_miss_taken_key = resolves_conflicts or any(each.ignores for each in table.triggers)
-    keyed = [slot.fill(placeholder(slot.number)) for slot in others]
-    for slot in keys:
-        value = placeholder(slot.number)
-        # It must not replace, update or skip a row because of a key that the application has not given.
-        keyed.append(
-            slot.fill(_unless_taken(table.name, key, value) if may_miss_taken_key else value)
-        )
+    keyed = _placeholder_edits(insert, table, key, keys, others, is_numbered=is_numbered)
     unkeyed = [slot.fill("NULL") for slot in keys if slot.number > given]
     return UnkeyedInsert(
         table,
         keyed_text=splice(statement.text, edits + keyed),
         unkeyed_text=splice(statement.text, edits + unkeyed),
-        may_skip_rows=resolves_conflicts or bool(table.triggers),
+        may_skip_rows=_resolves_conflicts(insert, table) or bool(table.triggers),
         numbers=[slot.number for slot in keys],
         given=given,
         order=None if is_numbered else order,
         place=place,
         next_key=next_key(table),
     )
+
+
+def _key_slots(
+    insert: tree.Insert, table: Table, key: str, given: int
+) -> tuple[int, list[_Slot], list[Edit]]:
+    """Return the position of the key in a row, its slot in each row, and the edits to the list of columns.
+
+    `given` is the number of placeholders that the statement has already.
+    """
+    if not insert.rows:  # DEFAULT VALUES
+        source = insert.source
+        return (
+            0,
+            [_Slot(given + 1, source.start, source.stop, f"({quote_name(key)}) VALUES (", ")")],
+            [],
+        )
+    columns = inserted_columns(insert, table)
+    if insert.columns is None or fold(key) in columns:
+        place = columns.index(fold(key))
+        return place, _slots_in([row.items[place] for row in insert.rows], given), []
+    ends = (row.items[-1].stop for row in insert.rows)
+    slots = [_Slot(number, end, end, ", ") for number, end in enumerate(ends, given + 1)]
+    after_names = insert.columns.names[-1].stop
+    return len(columns), slots, [Edit(after_names, after_names, f", {quote_name(key)}")]
+
+
+def _placeholder_edits(
+    insert: tree.Insert,
+    table: Table,
+    key: str,
+    keys: Iterable[_Slot],
+    others: Iterable[_Slot],
+    *,
+    is_numbered: bool,
+) -> list[Edit]:
+    """Return the edits that write a placeholder into each slot: those for the `keys`, and all `others`."""
+    placeholder = ("?{}" if is_numbered else "?").format
+    may_miss_taken_key = _resolves_conflicts(insert, table) or any(
+        each.ignores for each in table.triggers
+    )
+    edits = [slot.fill(placeholder(slot.number)) for slot in others]
+    for slot in keys:
+        value = placeholder(slot.number)
+        # The INSERT must not replace, update or skip a row because of a key that the application has not given.
+        edits.append(
+            slot.fill(_unless_taken(table.name, key, value) if may_miss_taken_key else value)
+        )
+    return edits
+
+
+def _resolves_conflicts(insert: tree.Insert, table: Table) -> bool:
+    return bool(insert.resolution or insert.upserts or table.resolves_conflicts)
 
 
 def spends_every_key(table: Table) -> bool:
